@@ -8,6 +8,7 @@ OUTCOME_TEXTS = {
     message.UNKNOWN: "unknown: no answer came in time, the change may still be committed",
     message.NO_LEADER: "rejected: no leader was found in time, nothing was changed",
     message.BUSY: "rejected: no room just now, or leadership is being handed over: try again",
+    message.FENCED: "rejected: the write depends on cluster metadata that has changed",
     message.NOT_A_VOTER: "rejected: that board is no voter that could take over",
     message.BAD_ORDER: "rejected: this firmware does not know the order",
     message.NO_SESSION: "rejected: the session is not open any more, the change was not applied",

@@ -1,8 +1,9 @@
 """Client sessions: a command is applied exactly once, however often it comes (thesis 6.3).
 
     open       client: src u8, incarnation u16, epoch u32
-    commands   session u32, sequence u32, waiting u8, then for each: length u8, command of the state
-               machine
+    commands   session u32, sequence u32, waiting u8, [fence], then for each: length u8, command of
+               the state machine
+    fence      field u8, value u32; present if `waiting` has 0x80 set
     shared     the radio's channel, the program that all boards run, the one before, the patch to
                the firmware, the board that serves the home's broker, u32 each; 0: none
     image      shared, then for each session, the longest open first: id u32, client, oldest u32,
@@ -14,6 +15,9 @@ again, and a command of a closed session is never taken for one of a newer sessi
 its commands from 1 on, and has at most WINDOW of them under way. Several commands can share an
 entry; their numbers are in a row. The client still waits for outcomes from number `sequence` -
 `waiting` on. The table keeps these outcomes: a repeat is answered from it, and not applied again.
+
+A fence makes the commands of its entry conditional: they are applied only if that field of the
+cluster metadata has that value at this point of the log. Otherwise their result is FENCED.
 
 The table is a part of the replicated state, and of snapshots. When it is full, a new session takes
 the place of the one that was used least recently. All that follows from the log alone, and so do
@@ -27,6 +31,7 @@ from raft.message import (
     COMMAND,
     COMMITTED,
     COUNTER_LIMIT,
+    FENCED,
     NO_SESSION,
     OPEN_SESSION,
     SESSION_COMMAND,
@@ -39,6 +44,8 @@ SESSIONS_MAX = const(24)
 WINDOW = const(16)
 HEAD_SIZE = const(9)
 CLIENT_SIZE = const(7)
+_HAS_FENCE = const(0x80)
+_FENCE_SIZE = const(5)
 _RESULT = const(5)
 _SHARED_SIZE = const(20)
 _RECORD = const(20)  # without the outcomes
@@ -56,11 +63,31 @@ def shared_entry(numbers):
     return pack("<5I", *numbers)
 
 
-def commands_entry(session, sequence, waiting, *commands):
+def metadata_fence(field: int, value: int) -> bytes:
+    """Encode the condition that a field of the cluster metadata has a certain value.
+
+    Args:
+        field: Position of the field in the metadata.
+        value: The value (u32) that it must have when the command is applied.
+
+    Returns:
+        The `fence` argument of `Proposals.propose`.
+    """
+    return pack("<BI", field, value)
+
+
+def commands_offset(data: bytes) -> int:
+    """Offset of the first command in the data of a SESSION_COMMAND entry."""
+    has_fence = len(data) >= HEAD_SIZE and data[HEAD_SIZE - 1] & _HAS_FENCE
+    return HEAD_SIZE + _FENCE_SIZE if has_fence else HEAD_SIZE
+
+
+def commands_entry(session, sequence, waiting, *commands, fence=b""):
     """The data of an entry with `commands`, numbered from `sequence` on; `waiting`: 0..WINDOW -
-    1."""
+    1; `fence`: from `metadata_fence`, or empty."""
     data = bytearray(HEAD_SIZE)
-    pack_into("<IIB", data, 0, session, sequence, waiting)
+    pack_into("<IIB", data, 0, session, sequence, waiting | _HAS_FENCE if fence else waiting)
+    data.extend(fence)
     for command in commands:
         data.append(len(command))
         data.extend(command)
@@ -114,9 +141,15 @@ class Sessions:
         if kind != SESSION_COMMAND:
             return None
         size = len(data)
-        if size <= HEAD_SIZE:
+        at = commands_offset(data)
+        if size <= at:
             return BAD_COMMAND
         number, sequence, waiting = unpack_from("<IIB", data)
+        is_fenced = False
+        if waiting & _HAS_FENCE:
+            waiting ^= _HAS_FENCE
+            field, value = unpack_from("<BI", data, HEAD_SIZE)
+            is_fenced = field >= len(self.shared) or self.shared[field] != value
         session = self._find(number)
         if session is None:
             return NO_SESSION
@@ -124,14 +157,13 @@ class Sessions:
             return BAD_COMMAND
         session.used = index
         session.forget_below(sequence - waiting)
-        at = HEAD_SIZE
         last = sequence - waiting + WINDOW
         while at < size and sequence < last:
             begin = at + 1
             at = begin + data[at]
             code = session.outcome(sequence)[0]
             if code == 0:
-                code = self.machine.apply(data[begin:at])
+                code = FENCED if is_fenced else self.machine.apply(data[begin:at])
                 pack_into("<BI", session.results, sequence % WINDOW * _RESULT, code, index)
             sequence += 1
         return code

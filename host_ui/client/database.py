@@ -16,7 +16,7 @@ from raft.database import (
     set_command,
 )
 from raft.message import COMMAND, CONFIGURATION, NOOP, OPEN_SESSION, SESSION_COMMAND, SHARED
-from raft.sessions import HEAD_SIZE
+from raft.sessions import commands_offset
 
 Place = int | str  # its number or name
 Value = int | str | None  # None: nothing is there
@@ -55,7 +55,7 @@ def commands_of(kind, data):
     """The commands of the state machine in an entry of the log."""
     if kind == COMMAND:
         yield data
-    at = HEAD_SIZE
+    at = commands_offset(data)
     while kind == SESSION_COMMAND and at < len(data):
         yield data[at + 1 : at + 1 + data[at]]
         at += 1 + data[at]

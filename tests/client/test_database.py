@@ -17,7 +17,7 @@ from host_ui.client.database import (
 )
 from raft.database import add_command, check_place, set_command
 from raft.message import COMMAND, NOOP, SESSION_COMMAND
-from raft.sessions import commands_entry
+from raft.sessions import commands_entry, metadata_fence
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=8)
 
@@ -96,6 +96,8 @@ def test_commands_are_built_read_and_written_as_text(what, place, values, text):
 def test_the_text_of_an_entry_names_all_its_commands():
     data = commands_entry(7, 1, 0, set_command(1, 2), add_command("n", -4))
     assert entry_text(SESSION_COMMAND, data) == 'set place 1 to 2, add -4 to "n"'
+    data = commands_entry(7, 1, 0, set_command(1, 2), fence=metadata_fence(4, 3))
+    assert entry_text(SESSION_COMMAND, data) == "set place 1 to 2"
     assert command_text(b"\x09\x01") == "command 0901"
     assert entry_text(NOOP, b"") == "the first entry of a new leader"
 

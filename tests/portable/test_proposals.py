@@ -6,6 +6,7 @@ from raft.message import (
     BAD_COMMAND,
     BUSY,
     COMMITTED,
+    FENCED,
     FORWARD,
     NO_LEADER,
     NO_SESSION,
@@ -14,7 +15,7 @@ from raft.message import (
     SESSION_COMMAND,
 )
 from raft.proposals import CAPACITY
-from raft.sessions import SESSIONS_MAX, client_name, commands_entry
+from raft.sessions import SESSIONS_MAX, client_name, commands_entry, metadata_fence
 from raft.settings import Settings
 from raft.wire import COMMAND_MAX
 from tests.portable.table import LONG_MS, Table, told
@@ -23,10 +24,10 @@ PC = 0xE1
 CLIENT = client_name(PC, 7, 1)
 
 
-def ask(table, me, command):
+def ask(table, me, command, fence=b""):
     """Propose at `me`; returns the list of answers (code, index, term), filled in later."""
     answers = []
-    table.members[me].proposals.propose(command, lambda *answer: answers.append(answer))
+    table.members[me].proposals.propose(command, lambda *answer: answers.append(answer), fence)
     table.flush(me)
     return answers
 
@@ -55,6 +56,23 @@ def test_any_board_is_asked():
         table.spread(1)
         assert answers == [(COMMITTED,) + last_of(table, 1)]
         assert table[3].machine.values[2] == 30 + me
+
+
+def test_fence_affects_only_its_own_command():
+    table = led()
+    holds, fails = metadata_fence(0, 0), metadata_fence(0, 1)
+    fences = b"", fails, fails, holds, b"", fails
+    for me in (1, 3):
+        answers = [ask(table, me, add_command(me, 1), fence) for fence in fences]
+        table.beat(1, 20)
+        expected = [FENCED if fence == fails else COMMITTED for fence in fences]
+        assert [one[0][0] for one in answers] == expected
+        assert table[2].machine.values[me] == 3
+
+
+def test_fence_counts_towards_the_size_of_a_command():
+    answers = ask(led(), 1, bytes(COMMAND_MAX), metadata_fence(0, 0))
+    assert answers == [(BAD_COMMAND, 0, 0)]
 
 
 def test_the_first_command_of_a_board_opens_its_session():

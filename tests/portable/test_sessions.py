@@ -4,6 +4,7 @@ from raft.message import (
     BAD_COMMAND,
     COMMITTED,
     COUNTER_LIMIT,
+    FENCED,
     MISMATCH,
     NO_SESSION,
     OPEN_SESSION,
@@ -19,6 +20,7 @@ from raft.sessions import (
     Sessions,
     client_name,
     commands_entry,
+    metadata_fence,
     shared_entry,
 )
 from tests.portable.table import raises
@@ -266,3 +268,29 @@ def test_a_damaged_image_is_refused_and_changes_nothing():
 
 
 # On boards.
+
+
+def test_fenced_command_is_applied_only_while_the_metadata_matches():
+    table = opened(ALICE)
+
+    def apply(index, sequence, field, value):
+        fence = metadata_fence(field, value)
+        data = commands_entry(1, sequence, sequence - 1, bytes([sequence]), fence=fence)
+        return table.apply(index, SESSION_COMMAND, data)
+
+    table.apply(2, SHARED, shared_entry((0, 0, 7, 0, 0)))
+    assert apply(3, 1, 2, 7) == COMMITTED
+    assert apply(4, 2, 2, 8) == FENCED
+    table.apply(5, SHARED, shared_entry((0, 0, 8, 0, 0)))
+    assert apply(6, 3, 2, 7) == FENCED
+    assert apply(7, 4, 255, 0) == FENCED, "there is no such field"
+    assert apply(8, 1, 2, 7) == COMMITTED, "a repeat has the result of the first copy"
+    assert apply(9, 2, 2, 8) == FENCED, "even if its fence would hold now"
+    assert table.machine.applied == [b"\x01"]
+
+
+def test_entry_that_ends_inside_its_fence_is_rejected():
+    table = opened(ALICE)
+    data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0))
+    for size in range(len(data) + 1):
+        assert table.apply(2, SESSION_COMMAND, data[:size]) == BAD_COMMAND
