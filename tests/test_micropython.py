@@ -4,15 +4,15 @@ import subprocess
 
 import pytest
 
-from tools.build import ROOT, micropython
+from tools.build import ROOT, micropython, modules
 
 MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py"))
 
 
-def run_portable(*modules):
+def run_portable(*names):
     # The default of 2 MB is too small for tests with whole flash chips in memory.
     heap = ("-X", "heapsize=16M")
-    command = micropython(*heap, "tests/portable/run.py", *modules)
+    command = micropython(*heap, "tests/portable/run.py", *names)
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120)
 
 
@@ -27,3 +27,25 @@ def test_on_micropython(module):
 def test_a_failure_is_noticed():
     done = run_portable("table")
     assert done.returncode == 1 and "0 passed, 0 failed" in done.stdout
+
+
+REPLACE_A_COMMITTED_ENTRY = """
+from raft.core import Raft
+from raft.database import Database
+from raft.membership import Configuration
+from raft.settings import Settings
+
+raft = Raft(1, 1, Configuration(), Database(), Settings(), lambda n: 0)
+raft.commit(raft.append((1, 0, b"")))
+raft.truncate(1)
+"""
+
+
+def test_safety_checks_raise_in_the_bytecode_that_ships(tmp_path):
+    for name, bytecode in modules().items():
+        path = (tmp_path / name).with_suffix(".mpy")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(bytecode)
+    command = micropython("-c", REPLACE_A_COMMITTED_ENTRY)
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert "AssertionError: a committed entry would be replaced" in done.stdout + done.stderr

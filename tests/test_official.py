@@ -41,7 +41,7 @@ def application():
     too big."""
     paths = [*(ROOT / "tests" / "portable").glob("*.py"), *(ROOT / "tools" / n for n in STAND_INS)]
     tests = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
-    return with_firmware({**tests, "start.py": START}, "-O0")
+    return with_firmware({**tests, "start.py": START})
 
 
 def run(*arguments):

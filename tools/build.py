@@ -17,8 +17,9 @@ IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 
-# -O2 removes assertions, and keeps line numbers, as tracebacks need them.
-_LEVEL = "-O2"
+# Any higher level removes assertions. They are the core's safety checks: a node that finds an
+# invariant broken must restart, not carry on.
+_LEVEL = "-O0"
 
 
 def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
