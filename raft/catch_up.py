@@ -3,9 +3,12 @@
 That candidate may be the only board that a majority hears: then Raft alone could never elect a
 leader. So a board that refuses to vote for it sends it the entries that it lacks. That commits
 nothing. It loses nothing either: whatever may be committed is in the longer log, too (§5.4.1).
+
+The entries are taken between elections, by a follower or pre-candidate: never while votes are
+being counted.
 """
 
-from raft.message import ACK, CATCH_UP, LEADER, NOBODY, SNAPSHOT
+from raft.message import ACK, CANDIDATE, CATCH_UP, LEADER, NOBODY, SNAPSHOT
 from raft.replication import fill, take_over
 
 
@@ -30,6 +33,10 @@ def on_catch_up(raft, message):
     """Take over what a more up-to-date log holds beyond ours."""
     log = raft.log
     if message.dst != raft.me or message.term != raft.term or raft.leader != NOBODY:
+        return
+    if raft.role == CANDIDATE:
+        # The entries may change the voters, and our votes were granted to the log without them.
+        # They count only against the configuration with which we campaigned (thesis 4.1).
         return
     theirs = (message.last_term, message.last_index)
     if raft.role == LEADER or theirs <= (log.last_term, log.last_index):

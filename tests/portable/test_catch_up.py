@@ -2,8 +2,8 @@
 lacks."""
 
 from raft.database import set_command
-from raft.message import ACK, CATCH_UP, COMMAND, NOBODY, VOTE_REQUEST
-from tests.portable.table import LONG_MS, led, told
+from raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
+from tests.portable.table import LONG_MS, led, raises, told, voters_of
 
 
 def constrained():
@@ -132,3 +132,25 @@ def test_what_is_sent_replaces_nothing_that_is_committed():
     assert message.prev_index == 2 and [entry[0] for entry in message.entries] == [2]
     assert raft.step(message, table.now_ms) is True
     assert table.entries(3) == before
+
+
+def test_a_candidate_takes_entries_only_after_its_election_has_ended():
+    """It counts votes against the configuration with which it asked for them."""
+    table = constrained()
+    raft = table[3]
+    (sent,) = stands(table, 3, 2)
+    before = table.entries(3)
+    raft.become_candidate()
+    message = table.read(sent)
+    message.term = raft.term
+    raft.step(message, table.now_ms)
+    assert table.entries(3) == before
+    raft.become_pre_candidate()
+    raft.step(message, table.now_ms)
+    assert table.entries(3) == table.entries(2)
+
+
+def test_a_candidate_stops_rather_than_change_its_configuration():
+    raft = constrained()[3]
+    raft.become_candidate()
+    raises(AssertionError, raft.append, (1, CONFIGURATION, voters_of([1, 3]).encode()))

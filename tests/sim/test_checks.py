@@ -17,6 +17,7 @@ from raft.log import Log
 from raft.membership import Configuration
 from raft.message import (
     APPEND,
+    CANDIDATE,
     COMMITTED,
     FOLLOWER,
     LEADER,
@@ -26,6 +27,7 @@ from raft.message import (
     NOOP,
     PRE,
     SHARED,
+    VOTE,
     VOTE_REQUEST,
 )
 from raft.proposals import Proposals
@@ -93,6 +95,16 @@ def test_caught_a_minority_that_elects(monkeypatch):
     world = World(1, 5)
     world.partition([[1, 2], [3, 4, 5]])
     caught("election safety", world.run, 2000)
+
+
+def test_caught_a_candidate_whose_log_changes(monkeypatch):
+    def on_vote(raft, message):
+        if raft.role == CANDIDATE:
+            raft.append((raft.log.last_term, NOOP, b""))
+        election.on_vote(raft, message)
+
+    handle(monkeypatch, VOTE, on_vote)
+    caught("stable candidate", World(1, 5).run, 2000)
 
 
 def test_caught_a_vote_for_a_shorter_log(monkeypatch):

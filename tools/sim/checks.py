@@ -3,6 +3,7 @@ what clients, radio and flash add to it.
 
     election safety        a term has at most one leader (§5.2)
     one vote per term      a board votes for one candidate in a term, even if it restarts (§5.2)
+    stable candidate       a candidate's log, and so its configuration, is fixed during its term
     leader append-only     a leader never changes or deletes entries of its log (§5.3)
     log matching           if two logs have an entry with the same index and term, they are equal up
                            to there (§5.3)

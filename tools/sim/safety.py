@@ -8,7 +8,8 @@ from collections import Counter
 
 from host_ui.model.judge import spell
 from raft import membership
-from raft.message import CONFIGURATION, LEADER
+from raft.core import Raft
+from raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER
 from raft.names import ROLE_NAMES
 
 _NOBODY = membership.Configuration()
@@ -17,9 +18,9 @@ _NOBODY = membership.Configuration()
 class Seen:
     """The state of a core after its last step. `entries`: its log, from entry 1 on."""
 
-    def __init__(self, term=0, leads=False, commit_index=0, entries=()):
+    def __init__(self, term=0, role=FOLLOWER, commit_index=0, entries=()):
         self.term = term
-        self.leads = leads
+        self.role = role
         self.commit_index = commit_index
         self.entries = list(entries)
         self.configuration = _NOBODY
@@ -63,7 +64,9 @@ class SafetyChecks:
             what = "board %d commits up to %d, its log ends at %d"
             self.broken("state machine safety", what, me, raft.commit_index, log.last_index)
         leads = raft.role == LEADER
-        leads_on = leads and seen.leads and raft.term == seen.term
+        leads_on = leads and seen.role == LEADER and raft.term == seen.term
+        if raft.role == seen.role == CANDIDATE and raft.term == seen.term:
+            self._stable_candidate(me, raft, seen)
         self._append_only(me, raft, seen, leads_on)
         self._log_matching(me, raft, seen, durable_term)
         if leads and not leads_on:
@@ -75,7 +78,7 @@ class SafetyChecks:
             self.commits(me, raft, seen, index)
         seen.term = raft.term
         seen.configuration = raft.configuration
-        seen.leads = leads
+        seen.role = raft.role
         seen.commit_index = raft.commit_index
 
     def leads(self, term, me):
@@ -83,6 +86,15 @@ class SafetyChecks:
         if self.leaders.setdefault(term, me) != me:
             what = "boards %d and %d both lead term %d"
             self.broken("election safety", what, self.leaders[term], me, term)
+
+    def _stable_candidate(self, me: int, raft: Raft, seen: Seen) -> None:
+        """A candidate keeps the log, and so the configuration, with which it asked for votes. This
+        fails long before election safety does, which also needs two changes of the voters."""
+        before = (len(seen.entries), seen.entries[-1][0] if seen.entries else 0)
+        after = (raft.log.last_index, raft.log.last_term)
+        if after != before:
+            what = "candidate %d campaigned with last (index, term) %s in term %d, and now has %s"
+            self.broken("stable candidate", what, me, before, raft.term, after)
 
     def _append_only(self, me, raft, seen, leads_on):
         """No board removes committed entries, and a leader removes no entry at all."""

@@ -361,7 +361,7 @@ class _Judge(SafetyChecks):
                 self.entries.update(_numbered(boards[other - 1][0][6]))
         seen = Seen()
         if before is not None:
-            seen = Seen(before[0], before[2] == LEADER, before[4], before[6])
+            seen = Seen(before[0], before[2], before[4], before[6])
         self.judge(me, self._cores[me], seen, boards[me - 1][1][0])
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))
