@@ -35,10 +35,10 @@ def firmware(version):
 
 def small_image(official):
     """One with a short application: no chip would start it, and it is soon written."""
-    from tools.virtual import nor
+    from tools.boards import partitions
 
     names = re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
-    return official[: nor.STOCK[-1][2] - 0x1000] + _application(names)
+    return official[: partitions.APPLICATION.address - 0x1000] + _application(names)
 
 
 def image_with(modules, official):
@@ -158,11 +158,12 @@ class Bench:
 
     def start(self, name):
         """Start what is in the flash of a board."""
-        from tools.virtual import nor
+        from tools.boards import partitions
+        from tools.virtual.image import create_blank
 
         self.stop(name)
         loader = self.loaders[name].flash
-        table = bytes(loader[nor.TABLE_AT : nor.TABLE_AT + nor.TABLE_BYTES])
+        table = bytes(loader[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
         if table[:2] == b"\xff\xff" and self.boards.boots(name):
             self.boards.start(name)  # what it ran before we came is in its virtual board alone
         runs = {version: image.application for version, image in self._runs.items()}
@@ -174,7 +175,7 @@ class Bench:
         flash = self.boards.image(name)
         if name not in self._has_started:
             self._has_started.add(name)
-            nor.create(str(flash), nor.unpack_table(table, 0))
+            create_blank(flash, partitions.unpack(table))
         with open(flash, "r+b") as file:
             file.seek(start)
             file.write(application)

@@ -22,9 +22,9 @@ ROOMS = (
     "host_ui.window",
     "tools.sim",
     "tools.demo",
-    "tools.virtual",
     "tools.boards",
     "tools.install",
+    "tools.virtual",
     "tools.bench",
     "tools.cli",
 )

@@ -1,20 +1,20 @@
 """Our firmware as frozen modules in the official images, for all six chips."""
 
 import functools
+import itertools
 import struct
 
 import pytest
 from typer.testing import CliRunner
 
 from tools import build
-from tools.boards import ImageError, firmware, images
+from tools.boards import ImageError, firmware, images, partitions
 from tools.boards.application import Application
 from tools.boards.firmware import firmware_image
 from tools.boards.freeze import Interpreter, freeze
 from tools.cli import main as cli
-from tools.virtual import nor
 
-MOST = 156 * 1024  # bytes of flash; the ESP32-C6 has room for 160 KB
+HEADROOM = 64 * 1024  # bytes; one flash page, by which an application can grow at once
 XTENSA = ("ESP32", "ESP32-S2", "ESP32-S3")
 
 pytestmark = pytest.mark.skipif(
@@ -34,7 +34,7 @@ def test_the_firmware_is_in_the_image_and_hardly_anything_else_changes(chip):
     release = official(chip)
     image = firmware_image(release)
     old, new = (Application(one.application[1]) for one in (release, image))
-    assert len(new.constants.rstrip(b"\xff")) - len(old.constants) <= MOST
+    assert len(image.application[1]) + HEADROOM <= partitions.APPLICATION.size
     changed = 0
     for address, data in old.segments.items():
         form = "<%dI" % (len(data) // 4)
@@ -64,9 +64,9 @@ def altered(address, data):
 
 def with_two_applications(data):
     """An image with two applications, as for updates over Wi-Fi."""
-    first = (nor.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
-    second = (nor.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
-    table = nor.pack_table((*nor.STOCK[:2], first, second))
+    first = partitions.Partition(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
+    second = partitions.Partition(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
+    table = partitions.pack((*partitions.STOCK[:2], first, second))
     return data[:0x7000] + table + data[0x7000 + len(table) :]
 
 
@@ -101,8 +101,20 @@ def test_a_dry_run_needs_no_board(monkeypatch):
     assert "ESP32: MicroPython v1.27.0 with our firmware, 1" in done.stderr
 
 
+@pytest.mark.parametrize("chip", images.KINDS)
+def test_an_application_can_extend_beyond_the_stock_partition(chip):
+    """The added pages must also be free in the chip's address space."""
+    size = partitions.APPLICATION.size - HEADROOM - len(official(chip).application[1])
+    modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % (b"x" * size))}
+    _, application = firmware_image(official(chip), modules).application
+    assert len(application) > partitions.STOCK_APPLICATION.size
+    segments = sorted(Application(application).segments.items())
+    for (address, data), (following, _) in itertools.pairwise(segments):
+        assert address + len(data) <= following
+
+
 def test_a_firmware_that_does_not_fit_is_refused():
-    modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % bytes(200_000).hex().encode())}
+    modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % bytes(250_000).hex().encode())}
     with pytest.raises(ImageError, match="with our firmware in it is .* bytes too long"):
         firmware_image(official("ESP32-C6"), modules)
 

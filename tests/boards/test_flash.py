@@ -1,8 +1,10 @@
 """`raftnow flash`: from boards with nothing on them to members of a running cluster."""
 
+import contextlib
 import os
 import re
 import socket
+import unittest.mock
 from pathlib import Path
 
 import pytest
@@ -13,16 +15,19 @@ from host_ui.client.link import Link
 from raft.message import LEARNER, MEMBERS, VOTER
 from tests import flash_bench
 from tests.flash_bench import Bench
-from tools.boards import BoardError, chip, flash, images, ports, provision, serial
+from tools.boards import BoardError, chip, flash, images, partitions, ports, provision, serial
 from tools.boards.chip import Chip
 from tools.boards.ports import Port
 from tools.build import ROOT, modules
 from tools.cli import main as cli
+from tools.virtual import image as virtual_image
 from tools.virtual.boards import VirtualBoards
 from tools.virtual.cluster import VirtualCluster, free_port
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 ESP32 = images.KINDS["ESP32"]
+DATA_ADDRESSES = (partitions.JOURNAL.address, partitions.JOURNAL.end)  # journal, file system
+STALE = b"old data" * 1024
 
 pytestmark = pytest.mark.skipif(
     not IMAGE.exists(), reason="no image of MicroPython: set-up could not fetch it"
@@ -328,6 +333,59 @@ def test_a_board_that_was_used_before_is_erased_only_if_a_person_agrees(mock, sm
     flash.Flash("none.toml", Said(), small)._write(port, used, is_saved=True)
     assert used.holds(*images.get(ESP32, small).table)
     used.close()
+
+
+@pytest.fixture
+def earlier_layout(mock, monkeypatch):
+    """(Port, Chip) of a board with an earlier table of ours, and data at the present addresses."""
+    monkeypatch.setattr(flash, "firmware_image", lambda official: official)
+    port = mock("esp32")
+    board = Chip(port)
+    journal = partitions.JOURNAL._replace(address=partitions.STOCK_APPLICATION.end)
+    board._write(partitions.TABLE_ADDRESS, partitions.pack((*partitions.STOCK, journal)))
+    for address in DATA_ADDRESSES:
+        board._write(address, STALE)
+    yield port, board
+    board.close()
+
+
+def test_flash_erases_stale_data_of_an_earlier_layout_after_asking(earlier_layout, small):
+    port, board = earlier_layout
+    said = Said()
+    flash.Flash("none.toml", said, small)._write(port, board, is_saved=True)
+    assert "has an earlier partition table of raftnow" in said.lines[0]
+    assert board.holds(*images.get(ESP32, small).table)
+    assert all(board.holds(address, b"\xff" * len(STALE)) for address in DATA_ADDRESSES)
+
+
+def test_update_never_erases_a_journal(earlier_layout, small, monkeypatch):
+    """With --yes, it would erase one voter after the other."""
+    port, board = earlier_layout
+    monkeypatch.setattr(flash, "Board", lambda name: contextlib.nullcontext())
+    monkeypatch.setattr(provision, "look", unittest.mock.Mock(side_effect=serial.NotRunning("")))
+    monkeypatch.setattr(flash, "Chip", lambda port: contextlib.nullcontext(board))
+    monkeypatch.setattr(flash, "_awake", lambda port: pytest.fail("the board was written"))
+    with pytest.raises(BoardError, match="earlier partition table.*'raftnow flash'"):
+        flash.Flash("none.toml", Said(), small).update(port)
+    assert all(board.holds(address, STALE) for address in DATA_ADDRESSES)
+
+
+@pytest.mark.parametrize("is_stale", [False, True])
+def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
+    earlier_layout, small, tmp_path, is_stale
+):
+    """Plain esptool leaves stale data there if it writes our image over another layout."""
+    port, board = earlier_layout
+    board._write(*images.get(ESP32, small).table)
+    if not is_stale:
+        virtual_image.create(tmp_path / "flash", {"/main.py": "pass"})  # formatted by MicroPython
+        start = partitions.JOURNAL.end
+        board._write(start, (tmp_path / "flash").read_bytes()[start:][: len(STALE)])
+    said = Said()
+    flash.Flash("none.toml", said, small)._write(port, board, is_saved=False)
+    assert ("has a damaged file system" in said.lines[0]) == is_stale
+    assert board.holds(partitions.JOURNAL.address, STALE) != is_stale
+    assert board.can_mount()
 
 
 def test_a_setting_that_no_board_takes_is_named_before_any_gets_it(tmp_path):

@@ -6,8 +6,7 @@ from urllib.error import URLError
 
 import pytest
 
-from tools.boards import BoardError, images
-from tools.virtual import nor
+from tools.boards import BoardError, images, partitions
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 FOR_C3 = images.CACHE / "ESP32_GENERIC_C3-20251209-v1.27.0.bin"
@@ -62,10 +61,16 @@ def test_a_full_disk_is_no_reason_to_stop(online, monkeypatch, tmp_path):
     assert images.get(ESP32).data == IMAGE.read_bytes()
 
 
-def test_our_table_is_the_official_one_and_raft_behind_the_application():
-    data = IMAGE.read_bytes()
-    assert nor.pack_table(nor.STOCK) == data[nor.TABLE_AT - 0x1000 :][: nor.TABLE_BYTES]
-    assert nor.unpack_table(images.get(ESP32, IMAGE).table[1])[3:] == [
-        (1, 0x40, 0x200000, 0x40000, "raft"),
-        (1, 0x81, 0x240000, 0x1C0000, "vfs"),
+@pytest.mark.parametrize("kind", images.KINDS.values(), ids=images.KINDS)
+def test_stock_table_matches_the_official_image(kind):
+    table = images.get(kind).data[partitions.TABLE_ADDRESS - kind.offset :]
+    assert table.startswith(partitions.pack(partitions.STOCK))
+
+
+def test_journal_and_file_system_follow_the_enlarged_application():
+    table = partitions.unpack(images.get(ESP32, IMAGE).table[1])
+    assert partitions.with_file_system(table)[2:] == [
+        (0, 0, 0x10000, 0x230000, "factory"),
+        (1, 0x40, 0x240000, 0x40000, "raft"),
+        (1, 0x81, 0x280000, 0x180000, "vfs"),
     ]

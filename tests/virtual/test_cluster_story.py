@@ -22,6 +22,7 @@ from raft.message import (
     SNAPSHOT,
     VOTER,
 )
+from tools.boards import partitions
 from tools.build import ROOT
 from tools.cli import main as cli
 from tools.sim.memory_flash import MemoryFlash
@@ -132,7 +133,7 @@ def members(link, node):
 
 
 def flip_a_bit_of_the_journal(path):
-    _, _, address, size, _ = nor.RAFT[-1]
+    _, _, address, size, _ = partitions.JOURNAL
     store = RingStore(MemoryFlash(image=bytearray(path.read_bytes()[address:][:size])))
     store.find()
     with open(path, "r+b") as flash:

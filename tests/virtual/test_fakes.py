@@ -126,7 +126,7 @@ def test_the_raft_partition_lies_behind_the_application(boards):
     """Measured: `vfs` comes after it."""
     start(boards, "A")
     found = "[p.info()[2:5] for p in esp32.Partition.find(esp32.Partition.TYPE_DATA)][2:]"
-    places = "[(2097152, 262144, 'raft'), (2359296, 1835008, 'vfs')]"
+    places = "[(2359296, 262144, 'raft'), (2621440, 1572864, 'vfs')]"
     assert answer(boards, "A", found) == places
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.virtual.test_fakes import HEAP_RATIO
+from tools.boards.partitions import JOURNAL
 from tools.build import ROOT
 from tools.virtual import image, nor
 from tools.virtual.boards import VirtualBoardError, VirtualBoards
@@ -56,21 +57,21 @@ def alive(pid):
 
 def test_a_program_clears_bits_and_an_erase_sets_them_in_steps(tmp_path, monkeypatch):
     """If the process dies meanwhile, the sector is torn, as on a chip."""
-    nor.create(tmp_path / "flash")
+    image.create(tmp_path / "flash")
     flash = nor.Flash(tmp_path / "flash", erase_us=16)
-    sector, seen = bytearray(4096), []
+    at, sector, seen = JOURNAL.address, bytearray(4096), []
 
     def sleep(_):
-        flash.read(0x200000, sector)
+        flash.read(at, sector)
         seen.append(sector.count(0xFF))
 
     monkeypatch.setattr(nor.time, "sleep", sleep)
-    flash.program(0x200002, b"\x0f\xf0")
-    flash.program(0x200002, b"\xf3\xff")
-    flash.read(0x200000, sector)
+    flash.program(at + 2, b"\x0f\xf0")
+    flash.program(at + 2, b"\xf3\xff")
+    flash.read(at, sector)
     assert sector[:6] == b"\xff\xff\x03\xf0\xff\xff"
-    flash.program(0x200000, bytes(4096))
-    flash.erase(0x200000)
+    flash.program(at, bytes(4096))
+    flash.erase(at)
     assert seen == [256 * n for n in range(16)]
     flash.close()
 
@@ -125,8 +126,7 @@ def test_main_is_skipped_when_boot_raises(boards):
 def test_damaged_file_system_stops_the_board(boards):
     boards.add("board", files={"main.py": "print('main')\n"})
     flash = nor.Flash(boards.image("board"))
-    address = next(entry[2] for entry in flash.partitions if entry[4] == "vfs")
-    flash.program(address, bytes(8192))
+    flash.program(JOURNAL.end, bytes(8192))
     flash.close()
     boards.start("board")
     assert "main" not in boards.wait_for("board", "appears to be corrupted")
@@ -173,7 +173,7 @@ while True:
     assert boards.read_file("board", "closed") == b"closed" * 100
     assert boards.read_file("board", "flushed") == b"kept" * 100
     assert boards.read_file("board", "written") == b""
-    assert boards.image("board").read_bytes()[nor.RAFT[-1][2] :][:5] == b"kept\xff"
+    assert boards.image("board").read_bytes()[JOURNAL.address :][:5] == b"kept\xff"
 
 
 def test_a_board_that_starts_slowly_is_interrupted_when_it_sleeps(boards):

@@ -13,6 +13,7 @@ Boards on USB:
 
 Images of MicroPython:
     images.py       gets them: from a file, the cache, or the official release
+    partitions.py   the partition table
     firmware.py     an official image with our firmware in it
     freeze.py       puts modules into an image; application.py reads and changes it
 

@@ -12,17 +12,18 @@ from esptool import loader
 from esptool.logger import log
 from esptool.util import flash_size_bytes
 
-from tools.boards import BoardError, images
+from tools.boards import BoardError, images, partitions
+from tools.boards.partitions import TABLE_ADDRESS
 from tools.boards.serial import NotRunning, gone, why_not
-from tools.virtual import nor
 
 # esptool prepares a text about each packet, also when nobody reads it.
 loader.HexFormatter.__str__ = lambda self: ""
 
-_LEAST_BYTES = 4 << 20
 _ATTEMPTS = 5  # to get into the bootloader
 _FAST_BAUD = 460800
 _PIECE = 0x10000
+_SECTOR = 4096
+_LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
 # In the table's place while we write all else: such a flash starts nothing, and we may go on.
 _MARK = b"raftnow writes this board, run it again "
 _BLANK = 0x40000  # of each partition that must look new: more than MicroPython and we look at
@@ -54,7 +55,7 @@ class Chip:
             esptool.attach_flash(self._esp)
             size = esptool.detect_flash_size(self._esp)
             self.flash_bytes = flash_size_bytes(size) or 0
-            if self.flash_bytes < _LEAST_BYTES:
+            if self.flash_bytes < partitions.MIN_FLASH_BYTES:
                 self._refuse("%s of flash, and 4MB are needed" % size)
 
     def _refuse(self, what):
@@ -87,17 +88,35 @@ class Chip:
 
     def is_free(self):
         """True if nobody has used the board's flash, or it was agreed that it be erased."""
-        is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in (self.kind.offset, nor.TABLE_AT))
-        return is_blank or self.read(nor.TABLE_AT, len(_MARK)) == _MARK
+        starts = (self.kind.offset, TABLE_ADDRESS)
+        is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
+        return is_blank or self.read(TABLE_ADDRESS, len(_MARK)) == _MARK
+
+    def can_mount(self) -> bool:
+        """True if our table's file system is blank, so that MicroPython formats it, or has a
+        littlefs superblock in one of its first two sectors."""
+        start = partitions.JOURNAL.end
+        return self.holds(start, b"\xff" * _SECTOR) or any(
+            self.holds(sector + _LITTLEFS_MAGIC_OFFSET, b"littlefs")
+            for sector in (start, start + _SECTOR)
+        )
+
+    def has_journal(self) -> bool:
+        """True if the partition table has a journal of raftnow, at any address."""
+        table = partitions.unpack(self.read(TABLE_ADDRESS, partitions.TABLE_BYTES))
+        return any(partition.label == partitions.JOURNAL.label for partition in table)
 
     def write(self, image, keep_data, progress):
         """Write an images.Image; without `keep_data`, what else the flash holds is forgotten.
         `progress(done, of)` is told of steps."""
         parts = [image.bootloader, image.application]
         if not keep_data:
-            used = [part for part in nor.unpack_table(image.table[1]) if part[0] == nor.TYPE_DATA]
-            blanks = [(address, b"\xff" * min(size, _BLANK)) for _, _, address, size, _ in used]
-            parts = [(nor.TABLE_AT, _MARK), *blanks, *parts, image.table]
+            blanks = [
+                (partition.address, b"\xff" * min(partition.size, _BLANK))
+                for partition in partitions.with_file_system(partitions.RAFTNOW)
+                if partition.type == partitions.TYPE_DATA
+            ]
+            parts = [(TABLE_ADDRESS, _MARK), *blanks, *parts, image.table]
         pieces = [
             (address + at, data[at : at + _PIECE])
             for address, data in parts

@@ -10,10 +10,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tools import build
-from tools.boards import images
+from tools.boards import images, partitions
 from tools.boards.freeze import freeze
 from tools.boards.images import KINDS, Image
-from tools.virtual import nor
 
 # MicroPython calls `setup` on the first start of a blank board, to make the file system.
 BLANK = """
@@ -35,8 +34,8 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
     begin = {"inisetup.py": build.compiled("inisetup.py", BLANK.encode())}
     frozen = freeze(application, begin | (build.modules() if modules is None else modules))
     before = official.data[: start - kind.offset]
-    at = nor.TABLE_AT - kind.offset
-    data = before[:at] + official.table[1] + before[at + nor.TABLE_BYTES :] + frozen
+    at = partitions.TABLE_ADDRESS - kind.offset
+    data = before[:at] + official.table[1] + before[at + partitions.TABLE_BYTES :] + frozen
     return Image(kind, data, "this image with our firmware in it")
 
 

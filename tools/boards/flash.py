@@ -81,7 +81,7 @@ class Flash:
     def update(self, port):
         """New firmware for one board of a cluster that runs; returns its id, 0 for a collector.
         Raises BoardError."""
-        identity = self._make_ready(port)
+        identity = self._make_ready(port, may_erase=False)
         self._cluster = Cluster.load(self._path)
         if identity.chip not in [board.chip for board in self._cluster.boards]:
             text = "the board at %s is not in %s: 'raftnow flash' puts it there"
@@ -99,8 +99,9 @@ class Flash:
 
     # --- MicroPython ---
 
-    def _make_ready(self, port):
-        """See that MicroPython runs there with our firmware in it; its provision.Identity."""
+    def _make_ready(self, port, may_erase=True):
+        """See that MicroPython runs there with our firmware in it; its provision.Identity. Without
+        `may_erase`, raises BoardError if that would take the board's data."""
         self._talk.say(port.name, "looking")
         is_saved = False
         with Board(port.name) as board:
@@ -114,10 +115,9 @@ class Flash:
                     self._talk.say(port.name, text)
                 return identity
             if identity and not identity.is_ours:
-                self._save(board, identity)
-                is_saved = True
+                is_saved = self._save(board, identity)
         with Chip(port) as chip:
-            self._write(port, chip, is_saved)
+            self._write(port, chip, is_saved, may_erase)
         self._talk.say(port.name, "starting MicroPython: if it takes long, press RESET")
         with self._or_official(port), _awake(port) as board:
             return provision.look(board)
@@ -151,20 +151,32 @@ class Flash:
         """The images.Image that a board gets back if it does not start with ours."""
         return images.get(kind, self._file)
 
-    def _write(self, port, chip, is_saved):
+    def _write(self, port, chip, is_saved, may_erase=True):
+        """Write our image. The board keeps its data only if it has our partition table, and its
+        file system is not damaged: MicroPython would not boot with stale bytes there."""
         image = self._image(chip.kind)
-        is_ours = chip.holds(*image.table)
-        is_used = not is_ours and not chip.is_free()
-        what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
-        if is_used:
+        has_our_table = chip.holds(*image.table)
+        keep_data = has_our_table and chip.can_mount()
+        if not keep_data and not chip.is_free():
+            if has_our_table:
+                problem = "has a damaged file system"
+            elif chip.has_journal():
+                problem = "has an earlier partition table of raftnow"
+            else:
+                problem = "was used for something else"
+            if not may_erase:
+                raise BoardError(
+                    "the board at %s %s, so it cannot be updated: save the data with 'raftnow"
+                    " backup', then let 'raftnow flash' erase the board" % (port.name, problem)
+                )
             lost = "" if is_saved else " Its files could not be read: there is no copy of them."
             self._talk.confirm(
-                "The board at %s was used for something else.%s Erase all that is on it?"
-                % (port.name, lost)
+                "The board at %s %s.%s Erase all that is on it?" % (port.name, problem, lost)
             )
+        what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
         self._talk.say(port.name, "writing MicroPython: " + what)
         self._written[port] = chip.kind
-        chip.write(image, is_ours, lambda done, of: self._talk.progress(port.name, done, of))
+        chip.write(image, keep_data, lambda done, of: self._talk.progress(port.name, done, of))
 
     @contextlib.contextmanager
     def _or_official(self, port):
@@ -188,10 +200,12 @@ class Flash:
             ) from None
 
     def _save(self, board, identity):
-        """Copy the files of a board that will be erased: one that ran something else."""
+        """Copy the files of a board that will be erased: one that ran something else. False if
+        it shows none."""
         there = {path: board.read(path) for path in board.files()}
         folder = self._keep(identity.chip, there)
         self._talk.say(board.port, "saved its %d files in %s" % (len(there), folder))
+        return bool(there)
 
     def _keep(self, name, told):
         """Write what a board has told, {path: bytes}, into a new folder, and return that."""

@@ -1,8 +1,7 @@
 """Official images of MicroPython: from a file, the cache, or micropython.org.
 
-An image holds bootloader, partition table and application. In our table, `raft`, the journal's
-partition, lies right behind the application: `vfs` then takes the rest of a flash of any size by
-itself.
+An image holds bootloader, partition table and application. We replace the table with ours
+(partitions.py).
 """
 
 import contextlib
@@ -15,9 +14,8 @@ import struct
 import urllib.request
 from typing import NamedTuple
 
-from tools.boards import BoardError, ImageError
+from tools.boards import BoardError, ImageError, partitions
 from tools.build import DATA
-from tools.virtual import nor
 
 CACHE = DATA / "official"
 URL = "https://micropython.org/resources/firmware/"
@@ -79,14 +77,15 @@ class Image:
         version = re.search(rb"v(\d+)\.(\d+)\.[^ \0]* on \d{4}-", data)
         if version is None or tuple(map(int, version.groups())) < OLDEST:
             raise ImageError("%s is older than MicroPython %d.%d" % (source, *OLDEST))
-        entries = nor.unpack_table(data[nor.TABLE_AT - kind.offset :][: nor.TABLE_BYTES], 0)
-        if [entry for entry in entries if entry[0] == nor.TYPE_APP] != [nor.STOCK[-1]]:
+        table = data[partitions.TABLE_ADDRESS - kind.offset :][: partitions.TABLE_BYTES]
+        applications = [one for one in partitions.unpack(table) if one.type == partitions.TYPE_APP]
+        if applications not in ([partitions.STOCK_APPLICATION], [partitions.APPLICATION]):
             raise ImageError("%s has its application in another place" % source)
-        start, size = nor.STOCK[-1][2:4]
+        start, size = partitions.APPLICATION.address, partitions.APPLICATION.size
         self.kind = kind
         self.data = data
-        self.bootloader = (kind.offset, data[: nor.TABLE_AT - kind.offset])
-        self.table = (nor.TABLE_AT, nor.pack_table(nor.RAFT))
+        self.bootloader = (kind.offset, data[: partitions.TABLE_ADDRESS - kind.offset])
+        self.table = (partitions.TABLE_ADDRESS, partitions.pack(partitions.RAFTNOW))
         self.application = (start, data[start - kind.offset :])
         excess = len(self.application[1]) - size
         if excess > 0:

@@ -9,7 +9,7 @@ import json
 import re
 from typing import NamedTuple
 
-from tools.boards import BoardError, source
+from tools.boards import BoardError, partitions, source
 from tools.boards.serial import Board
 
 CONFIG = "/config.json"
@@ -22,7 +22,8 @@ import binascii, esp32, json, network, os
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
 try:
     import firmware
-    is_ours = ".frozen" in firmware.__path__ and raft[0].info()[1] == 64
+    is_ours = ".frozen" in firmware.__path__ and raft[0].info()[:4] == %r
+    is_ours = is_ours and os.statvfs("/")[0] > 0
 except (ImportError, IndexError):
     is_ours = False
 def number(name):
@@ -40,7 +41,7 @@ print(json.dumps([
     number("patch"),
     head[12] if head[0] == 0xE9 else None,
 ]))
-"""
+""" % (partitions.JOURNAL[:4],)
 _END = """
 import binascii, esp32
 end = bytearray(32)
@@ -74,7 +75,7 @@ class Identity(NamedTuple):
 
     chip: str  # its Wi-Fi MAC in hexadecimal digits
     machine: str  # that MicroPython was built for
-    is_ours: bool = True  # our firmware is in it, and the journal has its partition
+    is_ours: bool = True  # it has our firmware, our partition table, and a mounted file system
     has_joined: bool = True  # it has had a journal since its flash was erased
     patch: int = 0  # the changes to our firmware that came by radio; below 0: they are void
     number: int | None = None  # of the kind of chip; None: a virtual board

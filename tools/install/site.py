@@ -12,7 +12,7 @@ from tools.boards import firmware, images
 from tools.demo import site
 
 PAGE = Path(__file__).parent
-OURS = ("boot.py", "tools/boards", "tools/install", "tools/virtual/nor.py")
+OURS = ("boot.py", "tools/boards", "tools/install")
 # Packages that tools/boards imports. esptool cannot be imported without those of its command line.
 PACKAGES = ("esptool", "mpremote", "pyserial", "esp-pylib", "intelhex")
 PACKAGES += ("rich-click", "click", "rich")

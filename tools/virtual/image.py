@@ -10,16 +10,18 @@ import json
 import os
 import subprocess
 from base64 import b64decode, b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from mpremote.romfs import VfsRomWriter
 
 from tools import build
+from tools.boards import partitions
+from tools.boards.partitions import Partition
 from tools.demo.running_demo import DemoError
-from tools.virtual import nor
 
 HERE = Path(__file__).resolve().parent
+LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
 ENVIRONMENT = {
     "MICROPYPATH": "%s:.frozen" % HERE,
     "TZ": "UTC0",
@@ -57,11 +59,28 @@ def _add(writer, files):
 
 
 def create(path: Path, files: dict | None = None, layout: str = "raft"):
-    """Make a new image. `layout`: "raft" or "stock" (see nor.py); `files`: as in update(). Without
+    """Make a new image. `layout`: a key of LAYOUTS; `files`: as in update(). Without
     files, the board formats its file system when it first starts."""
-    nor.create(str(path), nor.LAYOUTS[layout])
+    create_blank(path, LAYOUTS[layout])
     if files:
         update(path, files)
+
+
+def create_blank(path: Path, table: Sequence[Partition]) -> None:
+    """Write an erased flash with this partition table. The application takes no disk space."""
+    with open(path, "wb") as image:
+        image.write(b"\xff" * partitions.TABLE_ADDRESS + partitions.pack(table))
+        for partition in partitions.with_file_system(table):
+            if partition.type != partitions.TYPE_APP:
+                image.seek(partition.address)
+                image.write(b"\xff" * partition.size)
+
+
+def read_partitions(path: Path) -> list[Partition]:
+    """The partitions of an image as MicroPython sees them, including `vfs`."""
+    with open(path, "rb") as image:
+        image.seek(partitions.TABLE_ADDRESS)
+        return partitions.with_file_system(partitions.unpack(image.read(partitions.TABLE_BYTES)))
 
 
 def update(path: Path, files: dict, remove: Iterable[str] = ()):
@@ -83,6 +102,7 @@ def read(path: Path, target: str) -> bytes:
 def _run(path, put=(), remove=(), get=""):
     """Let MicroPython do this; returns the last line that it prints."""
     request = {"image": str(path), "put": dict(put), "remove": remove, "get": get}
+    request["partitions"] = read_partitions(path)
     done = subprocess.run(
         build.micropython("-X", "heapsize=4M", HERE / "installer.py", HERE / "fakes"),
         input=json.dumps(request),

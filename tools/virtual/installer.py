@@ -1,7 +1,7 @@
 """Changes files on a flash image, inside MicroPython: `micropython installer.py FAKES`.
 
-Standard input is JSON: {"image": path, "remove": [path], "put": {path: Base64}, "get": path or ""}.
-The contents of the file "get" are printed in Base64.
+Standard input is JSON: {"image": path, "partitions": its table, "remove": [path],
+"put": {path: Base64}, "get": path or ""}. The contents of the file "get" are printed in Base64.
 """
 
 import binascii
@@ -36,6 +36,7 @@ def make_folders(path):
 
 
 _chip.flash = nor.Flash(request["image"])
+_chip.partitions = request["partitions"]
 startup.mount(esp32)
 for path in request["remove"] + list(request["put"]):  # delete first, as the flash may be full
     remove(path)

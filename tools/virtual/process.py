@@ -81,6 +81,7 @@ class Board:
         termios.tcsetattr(terminal, termios.TCSANOW, modes)
         settings = {
             "image": str(self.image),
+            "partitions": image.read_partitions(self.image),
             "rtc": str(rtc),
             "router": str(self._router),
             "mac": self.mac.hex(),

@@ -57,6 +57,7 @@ def install(settings):
     _chip.flash = nor.Flash(
         settings["image"], settings.get("program_us", 0), settings.get("erase_us", 0)
     )
+    _chip.partitions = [tuple(entry) for entry in settings["partitions"]]
     _chip.rtc = open(settings["rtc"], "r+b")
     _chip.router = open(settings["router"])
     mac = bytes(int(settings["mac"][i : i + 2], 16) for i in range(0, 12, 2))

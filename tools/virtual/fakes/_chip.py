@@ -24,6 +24,7 @@ HEAP = 152 * 1024 * _HEAP_RATIO  # as much as MicroPython has on a chip
 
 settings = {}
 flash = None
+partitions = []  # (type, subtype, address, bytes, label)
 rtc = None
 supervisor = None
 router = None  # a file with the router's channel, if it has moved

@@ -42,7 +42,7 @@ class Partition:
             raise ValueError("a virtual board has blocks of 4096 bytes only")
         if which == Partition.RUNNING:
             which = "factory"
-        for entry in _chip.flash.partitions:
+        for entry in _chip.partitions:
             if entry[4] == which:
                 self._entry = entry
                 break
@@ -55,7 +55,7 @@ class Partition:
     def find(type=TYPE_APP, subtype=0xFF, label=None, block_size=4096):
         return [
             Partition(entry[4], block_size)
-            for entry in _chip.flash.partitions
+            for entry in _chip.partitions
             if entry[0] == type
             and (subtype == 0xFF or entry[1] == subtype)
             and (label is None or entry[4] == label)

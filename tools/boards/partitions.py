@@ -1,0 +1,73 @@
+"""The partition table of a board's flash, and its binary format (ESP-IDF, "Partition Tables")."""
+
+import hashlib
+import struct
+from collections.abc import Iterable
+from typing import NamedTuple
+
+TABLE_ADDRESS = 0x8000
+TABLE_BYTES = 0xC00
+MIN_FLASH_BYTES = 4 << 20
+
+TYPE_APP, TYPE_DATA = 0, 1
+_SUBTYPE_FACTORY, _SUBTYPE_PHY, _SUBTYPE_NVS, _SUBTYPE_JOURNAL, _SUBTYPE_VFS = 0, 1, 2, 0x40, 0x81
+
+_ENTRY = struct.Struct("<2sBBII16sI")
+_ENTRY_MAGIC, _CHECKSUM_MAGIC = b"\xaaP", b"\xeb\xeb"
+
+
+class Partition(NamedTuple):
+    """One entry of the table. `address` and `size` are in bytes."""
+
+    type: int
+    subtype: int
+    address: int
+    size: int
+    label: str
+
+    @property
+    def end(self) -> int:
+        """The first address after this partition."""
+        return self.address + self.size
+
+
+_SYSTEM = (
+    Partition(TYPE_DATA, _SUBTYPE_NVS, 0x9000, 0x6000, "nvs"),
+    Partition(TYPE_DATA, _SUBTYPE_PHY, 0xF000, 0x1000, "phy_init"),
+)
+STOCK_APPLICATION = Partition(TYPE_APP, _SUBTYPE_FACTORY, 0x10000, 0x1F0000, "factory")
+# The official ESP32-C6 application leaves only 160 KB of the stock partition for frozen modules.
+APPLICATION = STOCK_APPLICATION._replace(size=STOCK_APPLICATION.size + 256 * 1024)
+# It must follow the application directly: MicroPython's file system begins after the last entry.
+JOURNAL = Partition(TYPE_DATA, _SUBTYPE_JOURNAL, APPLICATION.end, 256 * 1024, "raft")
+
+STOCK = (*_SYSTEM, STOCK_APPLICATION)  # the table of the official images, on all chips
+RAFTNOW = (*_SYSTEM, APPLICATION, JOURNAL)  # the table that we write
+
+
+def pack(partitions: Iterable[Partition]) -> bytes:
+    """Encode a table, with its MD5 entry. The result is TABLE_BYTES long."""
+    entries = b"".join(
+        _ENTRY.pack(_ENTRY_MAGIC, *partition[:4], partition.label.encode(), 0)
+        for partition in partitions
+    )
+    checksum = _CHECKSUM_MAGIC.ljust(16, b"\xff") + hashlib.md5(entries).digest()
+    return (entries + checksum).ljust(TABLE_BYTES, b"\xff")
+
+
+def unpack(table: bytes) -> list[Partition]:
+    """Decode the TABLE_BYTES of a table. The result is empty if they hold no table."""
+    partitions = []
+    for magic, *numbers, label, _ in _ENTRY.iter_unpack(table):
+        if magic != _ENTRY_MAGIC:
+            break
+        partitions.append(Partition(*numbers, label.rstrip(b"\0").decode(errors="replace")))
+    return partitions
+
+
+def with_file_system(partitions: Iterable[Partition]) -> list[Partition]:
+    """Add `vfs`, as MicroPython does at boot: it takes the rest of the flash, here of the smallest
+    one that we support."""
+    partitions = list(partitions)
+    end = max(partition.end for partition in partitions)
+    return [*partitions, Partition(TYPE_DATA, _SUBTYPE_VFS, end, MIN_FLASH_BYTES - end, "vfs")]
