@@ -2,7 +2,7 @@
 
 from binascii import unhexlify
 
-from firmware.config import ConfigError, choice, text, whole
+from firmware.config_values import ConfigError, choice, text, whole
 from raft.auth import cluster_hash, title
 from raft.message import const
 

@@ -1,6 +1,7 @@
 """Imports go one way: a room (CONTRIBUTING.md) imports only itself and the rooms above it."""
 
 import ast
+import graphlib
 import io
 import re
 import tokenize
@@ -97,6 +98,16 @@ def test_imports_go_one_way(path):
 def test_no_board_file_knows_where_it_runs(path):
     found = re.search(r"sys\.platform|\bunix\b|\bfakes?\b", path.read_text())
     assert found is None, found
+
+
+def test_board_modules_have_no_import_cycle():
+    """Imports inside functions count too."""
+    paths = {".".join(path.relative_to(ROOT).with_suffix("").parts): path for path in BOARD_FILES}
+    graph = {}
+    for module, path in paths.items():
+        names = set(imports(path.read_text()))
+        graph[module] = (names | {name.rpartition(".")[0] for name in names}) & set(paths)
+    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, with the cycle
 
 
 def test_the_check_can_fail():

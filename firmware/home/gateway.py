@@ -14,7 +14,7 @@ name itself, unless it is alone. If the router is on another channel, the cluste
 
 from struct import pack, unpack
 
-from firmware.config import ConfigError, text, whole
+from firmware.config_values import ConfigError, text, whole
 from raft import message as codes
 from raft.core import Busy
 from raft.database import check_place

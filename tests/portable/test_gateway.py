@@ -1,6 +1,6 @@
 """One board serves the home's broker, and another one when it cannot."""
 
-from firmware.config import ConfigError
+from firmware.config_values import ConfigError
 from firmware.home.entities import identifier, level, place_of, typed
 from firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Gateway, Settings, read_status
 from firmware.home.mqtt import Client

@@ -1,0 +1,40 @@
+"""Validation of single settings, for each module that reads a part of the config file."""
+
+import json
+
+
+class ConfigError(ValueError):
+    """The config cannot be used; the text says which setting, and what it may be."""
+
+
+def whole(values, name, least, most, default=None):
+    """Remove whole number `name` from `values`; returns it. Raises ConfigError."""
+    value = values.pop(name, default)
+    if value is None:
+        raise ConfigError("%s is missing" % name)
+    if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
+        raise ConfigError("%s is a whole number of %d to %d, not %r" % (name, least, most, value))
+    return value
+
+
+def choice(values, name, choices):
+    """Remove `name`, one of `choices`, from `values`; returns it. The first one is the default."""
+    value = values.pop(name, choices[0])
+    if value not in choices:
+        said = " or ".join([json.dumps(one) for one in choices])
+        raise ConfigError("%s is %s, not %r" % (name, said, value))
+    return value
+
+
+def text(values, name, least, most, usual=None):
+    """Remove text `name`, of `least` to `most` bytes, from `values`; returns it."""
+    value = values.pop(name, usual)
+    if value is None:
+        raise ConfigError("%s is missing" % name)
+    if value == usual:
+        return value
+    if not isinstance(value, str) or not least <= len(value.encode()) <= most:
+        raise ConfigError("%s is a text of %d to %d bytes" % (name, least, most))
+    if not all([letter >= " " and letter != "\x7f" for letter in value]):
+        raise ConfigError("%s has control characters" % name)
+    return value
