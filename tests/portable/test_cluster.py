@@ -45,8 +45,9 @@ class Boards:
     def follower(self):
         return [me for me in self.seen if not self[me].is_leader][0]
 
-    def do(self, coroutine, ms=400):
-        """The result of `coroutine`, which must end within `ms`."""
+    def do(self, coroutine, ms=400, until_done=False):
+        """The result of `coroutine`, which must end within `ms`. The nodes run for all of that
+        time, unless `until_done` is set."""
 
         async def caught():
             try:
@@ -60,6 +61,8 @@ class Boards:
                 self.run(CALL_MS)
                 for _ in range(4):
                     await asyncio.sleep(0)
+                if until_done and task.done():
+                    break
             assert task.done(), "the program still waits"
             return await task
 

@@ -1,0 +1,117 @@
+"""Whatever an app passes to the `cluster` object, the app gets the exception, not the node.
+
+These fixed values also run on MicroPython, where bool is not an int and `struct` truncates
+silently. tests/test_cluster_arguments.py draws random ones on CPython."""
+
+from firmware.cluster import Cluster
+from raft.database import set_command
+from raft.message import LEASE, LINEARIZABLE, STALE
+from raft.wire import COMMAND_MAX
+from tests.portable.test_cluster import CALL_MS, Boards
+
+# Valid arguments for each public method that takes any.
+VALID_ARGUMENTS = {
+    "set": ("key", 1),
+    "add": ("sum", 1),
+    "cas": ("key", 1, 2),
+    "delete": ("key",),
+    "get": ("key", LINEARIZABLE),
+    "propose": (set_command("key", 1), "key"),
+    "on_change": (lambda key, value: None,),
+    "on_leader": (lambda leader: None,),
+    "on_quorum": (lambda: None,),
+    "on_quorum_lost": (lambda: None,),
+}
+ODD_VALUES = (
+    [None, True, False, 1.0, float("nan"), -1, 3, 256, 257, 1 << 16, 1 << 31, 1 << 70]
+    + ["", "Visitors", "x" * 300, b"", b"\xff", bytes(300), bytearray(b"\x01"), memoryview(b"ab")]
+    + [[], [300], ("a",), {}, {1}, object(), int, len]
+)
+PUBLIC_NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
+
+
+async def use(cluster, name, arguments):
+    """Use the attribute `name` as an app would; return the result, or the exception."""
+    try:
+        result = getattr(cluster, name)
+        if callable(result):
+            result = result(*arguments)
+        return await result if hasattr(result, "send") else result
+    except Exception as error:
+        return error
+
+
+def finish(boards, coroutine):
+    """Run the nodes until `coroutine` has ended. An exception in a node's loop passes through."""
+    result = boards.do(coroutine, 4000, until_done=True)
+    boards.run(CALL_MS)
+    return result
+
+
+def rejection(boards, me, name, *arguments):
+    """The exception that the app on node `me` gets from this call."""
+    error = finish(boards, use(boards[me], name, arguments))
+    assert isinstance(error, Exception), (name, arguments)
+    return error
+
+
+def check_still_commits(boards):
+    """Every node still reads and writes, and none has sent a frame that the others drop."""
+    for me in boards.seen:
+        boards[me].forget_callbacks()
+        value = finish(boards, boards[me].add("alive", 1)).value
+        assert value and finish(boards, boards[me].get("alive")) == value
+        assert not any(boards.testbed[me].driver.codec.drops.values())
+
+
+def test_odd_values_in_any_argument_do_not_reach_the_node():
+    boards = Boards()
+    for me in (boards.leader(), boards.follower()):
+        for name in PUBLIC_NAMES:
+            valid = VALID_ARGUMENTS.get(name, ())
+            assert not isinstance(finish(boards, use(boards[me], name, valid)), Exception), name
+            for position in range(len(valid)):
+                for odd in ODD_VALUES:
+                    arguments = valid[:position] + (odd,) + valid[position + 1 :]
+                    finish(boards, use(boards[me], name, arguments))
+                    boards.testbed.frames.clear()
+            check_still_commits(boards)
+
+
+def test_get_rejects_everything_but_a_read_level():
+    boards = Boards()
+    me = boards.follower()
+    for odd in ODD_VALUES:
+        assert "get() has no default value" in str(rejection(boards, me, "get", "title", odd)), odd
+    for level in (STALE, LINEARIZABLE, LEASE):
+        assert finish(boards, boards[me].get(0, level)) == 0
+
+
+def test_propose_rejects_bad_arguments_before_anything_is_sent():
+    boards = Boards()
+    me = boards.follower()
+    command = set_command("key", 1)
+    for odd in ("set", 5, [1, 2], None):
+        assert isinstance(rejection(boards, me, "propose", odd), TypeError), odd
+    assert isinstance(rejection(boards, me, "propose", bytes(COMMAND_MAX + 1)), ValueError)
+    assert isinstance(rejection(boards, me, "propose", command, -1), ValueError)
+    assert finish(boards, boards[me].get("key")) is None
+    assert finish(boards, boards[me].propose(bytearray(command), "key")).value == 1
+
+
+def test_a_callback_that_cannot_be_called_is_rejected_when_it_is_registered():
+    boards = Boards()
+    for name in PUBLIC_NAMES:
+        if name.startswith("on_"):
+            assert "without ()" in str(rejection(boards, 1, name, None)), name
+
+
+def test_an_error_of_the_state_machine_in_a_read_is_raised_in_the_app():
+    """A custom state machine may accept a key at the call, and raise when the answer is due."""
+    boards = Boards()
+    me = boards.follower()
+    values = []
+    boards.testbed[me].driver.machine.get = lambda key: values.pop()
+    for call in (("get", 0), ("set", 0, 1)):
+        values.append(0)
+        assert isinstance(rejection(boards, me, *call), IndexError), call

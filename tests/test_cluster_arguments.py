@@ -1,0 +1,71 @@
+"""Random arguments for every public method of the `cluster` object: the node does not notice."""
+
+import inspect
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from firmware.cluster import Cluster
+from tests.portable.test_cluster import Boards
+from tests.portable.test_cluster_arguments import (
+    ODD_VALUES,
+    PUBLIC_NAMES,
+    VALID_ARGUMENTS,
+    check_still_commits,
+    finish,
+    use,
+)
+
+
+class Unhashable(str):
+    __hash__ = None
+
+
+class ShortBytes(bytes):
+    def __len__(self):
+        return 1
+
+
+def failing_callback(*arguments):
+    raise RuntimeError("in a callback")
+
+
+SCALARS = st.one_of(
+    st.sampled_from([*ODD_VALUES, failing_callback, Unhashable("key"), ShortBytes(300)]),
+    st.integers(),
+    st.builds(lambda bits, offset: (1 << bits) + offset, st.integers(0, 64), st.integers(-1, 1)),
+    st.floats(),
+    st.text(st.characters(exclude_categories=()), max_size=200),  # with lone surrogates
+    st.binary(max_size=300),
+    st.binary().map(bytearray),
+)
+ANYTHING = SCALARS | st.lists(SCALARS, max_size=3) | st.tuples(SCALARS)
+METHODS = [name for name in PUBLIC_NAMES if inspect.isfunction(getattr(Cluster, name))]
+
+
+@pytest.mark.parametrize("name", METHODS)
+def test_no_argument_makes_the_loop_of_the_node_raise(name):
+    valid = VALID_ARGUMENTS.get(name, ())
+    parameters = inspect.signature(getattr(Cluster, name)).parameters
+    assert len(valid) == len(parameters) - 1, "add the method to VALID_ARGUMENTS"
+    boards = Boards()
+
+    # A valid value beside an odd one, or else the check of the first would hide all the others.
+    @settings(max_examples=60, deadline=None, database=None)
+    @given(st.sampled_from([1, 2, 3]), st.tuples(*[st.just(one) | ANYTHING for one in valid]))
+    def check(me, arguments):
+        finish(boards, use(boards[me], name, arguments))
+
+    check()
+    assert finish(boards, boards[1].add("changes", 1))
+    boards.isolate(boards.leader())  # with the change above, every kind of callback is called
+    boards.run(2000)
+    boards.isolate()
+    boards.run(1500)
+    check_still_commits(boards)
+
+
+@pytest.mark.parametrize("name", sorted(set(PUBLIC_NAMES) - set(METHODS)))
+def test_properties_are_read_only(name):
+    assert getattr(Cluster, name).fset is None
