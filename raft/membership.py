@@ -16,6 +16,7 @@ also of removed boards, and the chip that it was given to: a second board with t
 
 from struct import pack_into, unpack_from
 
+from raft import member_timers
 from raft.message import (
     CONFIGURATION,
     COUNTER_LIMIT,
@@ -169,10 +170,10 @@ def change(raft, member, incarnation, role, chip):
     added = [v for v in new.voters if v not in raft.configuration.voters]
     removed = [v for v in raft.configuration.voters if v not in new.voters]
     if len(added) + len(removed) > 1:
-        raise ValueError("one voter at a time: let board %d be a learner first" % member)
+        raise ValueError("one voter at a time: node %d can only rejoin as a learner" % member)
     heard = [v for v in new.voters if v == raft.identity or _answers(raft, v)]
     if len(new.voters) > VOTERS_MAX:
-        raise ValueError("at most %d boards vote: demote one of them first" % VOTERS_MAX)
+        raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
     if len(heard) < new.majority:
         raise ValueError(
             "of the %d voters that there would be only %d are heard" % (len(new.voters), len(heard))
@@ -191,7 +192,7 @@ def order(raft, member, role):
     if it is no member or has that role already."""
     incarnation, present, chip = raft.configuration.find(member)
     if present == REMOVED or present == role:
-        raise ValueError("board %d is not what could be changed so" % member)
+        raise ValueError("node %d is not a member, or already has that role" % member)
     return change(raft, member, incarnation, role, chip)
 
 
@@ -204,30 +205,30 @@ def adjust_voters(raft):
     While there are too few voters, a learner that has kept up for `promote_ms` becomes one. If
     their number is odd, that waits for two such learners: an even number survives no more losses
     than the odd one before it. A voter that was silent for `remove_ms` is removed if a learner is
-    ready.
+    ready. An even number of voters is made odd as soon as a learner is ready, even beyond the plan.
+    Both timers continue across changes of leader (raft.member_timers).
     """
     configuration = raft.configuration
     if not configuration.learners or not may_change(raft):
         return
     ready = []
     for who in configuration.learners:
-        if _is_ready(raft, raft.followers[who]):
+        if _is_ready(raft, who):
             ready.append(who)
     if not ready:
         return
     for who in configuration.voters:
-        if who != raft.identity:
-            if raft.now_ms - raft.followers[who].heard_ms >= raft.settings.remove_ms:
-                _try(raft, who, REMOVED)
-                return
+        if who != raft.identity and member_timers.is_silent_for(raft, who, raft.settings.remove_ms):
+            _try(raft, who, REMOVED)
+            return
     voters = len(configuration.voters)
-    if voters < raft.settings.planned_voters and (voters % 2 == 0 or len(ready) > 1):
+    if voters % 2 == 0 or voters < raft.settings.planned_voters and len(ready) > 1:
         _try(raft, ready[0], VOTER)
 
 
-def _is_ready(raft, follower):
-    since_ms = follower.caught_up_ms
-    if since_ms is None or raft.now_ms - follower.heard_ms > raft.settings.election_max_ms:
+def _is_ready(raft, who):
+    since_ms = raft.followers[who].caught_up_ms
+    if since_ms is None or not _answers(raft, who):
         return False
     return raft.now_ms - since_ms >= raft.settings.promote_ms
 

@@ -247,3 +247,20 @@ def test_a_screen_that_does_not_answer_is_not_used(monkeypatch, capsys, is_there
             screen.close()
         assert view.import_viewer() is None
     assert "the screen does not answer" in capsys.readouterr().err
+
+
+def test_every_command_that_a_message_or_document_advises_exists():
+    search = [
+        "git",
+        "grep",
+        "-hoE",
+        "['`]raftnow [a-z]+( [a-z]+)?",
+        "--",
+        "*.py",
+        "*.md",
+        ":!tests",
+    ]
+    found = subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    advised = {tuple(line.split()[1:]) for line in found.splitlines()}
+    assert ("cluster", "remove") in advised
+    assert [words for words in advised if raftnow(*words, "--help")[0] != 0] == []

@@ -16,6 +16,7 @@ new board nor makes the leader admit a board.
 """
 
 from raft import message as codes
+from raft.member_timers import is_silent_for
 from raft.membership import NotNow, change
 from raft.message import const
 
@@ -198,14 +199,14 @@ class Joining:
         if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
             self._welcome(message, incarnation)
             return
-        present = raft.followers.get(codes.identity(member, incarnation))
-        if present is not None and message.chip != chip:
+        present = codes.identity(member, incarnation)
+        if present in raft.followers and message.chip != chip:
             # Another chip has this id, and keeps it while it is heard. A chip 0 is unknown: that
             # board was not there when the cluster began, so it gets less time.
             patience_ms = (
                 raft.settings.remove_ms if chip else _ABSENT * raft.settings.election_max_ms
             )
-            if raft.now_ms - present.heard_ms < patience_ms:
+            if not is_silent_for(raft, present, patience_ms):
                 return
         change(raft, member, incarnation + 1, codes.LEARNER, message.chip)
         self._admitted[member] = (incarnation + 1, message.epoch, raft.term)

@@ -76,3 +76,16 @@ def test_a_first_board_with_an_unknown_chip_is_let_in_soon():
     testbed.boot(3)
     testbed.run(QUICK["remove_ms"] - 2500)
     assert testbed[3].state == JOINED
+
+
+def test_a_new_chip_gets_a_dead_node_s_id_although_leaders_keep_changing():
+    testbed = Testbed(**QUICK)
+    testbed.boot(1, 2, 3)
+    testbed.run(1500)
+    dead = testbed.other_than()
+    testbed[dead].wipe()
+    testbed.join(4, dead)
+    for _ in range(2 * QUICK["remove_ms"] // 2000):
+        testbed.run(2000)
+        testbed.leader().driver.hand_over()
+    assert testbed[4].state == JOINED

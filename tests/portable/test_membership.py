@@ -1,6 +1,6 @@
 """Members, voters and learners (thesis 4; Ongaro 2015; rules 1 and 7): one test a rule."""
 
-from raft import membership
+from raft import member_timers, membership
 from raft.core import Busy
 from raft.database import set_command
 from raft.membership import Configuration, NotNow, change, decode, order
@@ -183,7 +183,7 @@ def test_an_ack_that_waited_shows_nothing_of_now():
 def test_an_order_that_cannot_be_or_changes_nothing_is_refused():
     table = led()
     for member, role in ((9, VOTER), (9, REMOVED), (2, VOTER)):
-        assert "board %d" % member in str(raises(ValueError, order, table[1], member, role))
+        assert "node %d" % member in str(raises(ValueError, order, table[1], member, role))
     table.order(1, 3, REMOVED)
     raises(ValueError, order, table[1], 3, VOTER)
     for role in (REMOVED, LEARNER):
@@ -431,3 +431,97 @@ def test_a_voter_that_is_silent_for_long_makes_room_for_one_that_stands_by():
     assert table[1].configuration.voters == (name(1), name(2), name(4))
     steps = [decode(e[2]).voters for e in table.entries(1) if e[1] == CONFIGURATION]
     assert (name(1), name(2)) in steps, "one at a time"
+
+
+def rotate_leadership(table, ids, duration_ms, restart=False):
+    """The nodes `ids` lead in turn, for 2 s each. Returns the last leader."""
+    leader = [me for me in ids if table[me].role == LEADER][0]
+    for _ in range(duration_ms // 2000):
+        table.beat(leader, 39)
+        previous, leader = leader, ids[(ids.index(leader) + 1) % len(ids)]
+        table[previous].transfer(leader)
+        table.beat(previous, 1)
+        assert table[leader].role == LEADER
+        if restart:
+            table.crash(previous)
+    return leader
+
+
+SLOW = Settings(promote_ms=5000, remove_ms=10_000)  # both longer than any leader's term of office
+
+
+def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting():
+    table = led(3, SLOW)
+    table.join(1, 4)
+    table.isolate(3)
+    leader = rotate_leadership(table, (1, 2), SLOW.remove_ms - 2000, restart=True)
+    assert name(3) in table[leader].configuration.voters, "not before remove_ms"
+    leader = rotate_leadership(table, (1, 2), 8000, restart=True)
+    assert table[leader].configuration.voters == (name(1), name(2), name(4))
+
+
+def nearly_replaced():
+    """A cluster whose leader has reported that voter 3 is silent for longer than `remove_ms`, and
+    whose learner 4 will be ready in less than a second."""
+    table = led(3, SLOW)
+    table.isolate(3)
+    table.beat(1, SLOW.remove_ms // 50)
+    table.join(1, 4)
+    table.isolate(3)
+    table.beat(1, (SLOW.promote_ms - 700) // 50)
+    return table
+
+
+def test_a_voter_that_answers_the_new_leader_is_not_replaced():
+    """Its timer starts again, so a short silence after that answer is harmless."""
+    table = nearly_replaced()
+    table.cut = {(1, 3), (3, 1)}
+    table[1].transfer(2)
+    table.beat(1, 1)
+    table.beat(2, 4)
+    table.isolate(3)
+    table.beat(2, 80)
+    assert name(3) in table[2].configuration.voters
+
+
+def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
+    table = nearly_replaced()
+    table[1].transfer(2)
+    table.beat(1, 1)
+    assert not member_timers.is_silent_for(table[2], name(3), SLOW.remove_ms)
+    table.beat(2, 8)
+    assert member_timers.is_silent_for(table[2], name(3), SLOW.remove_ms)
+
+
+def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
+    table = led(3, SLOW)
+    table.join(1, 4)
+    table.beat(1, 2 * SLOW.promote_ms // 50)
+    table.isolate(4)
+    table[1].transfer(2)
+    table.beat(1, 1)
+    table.beat(2, 1)
+    table.order(2, 3, LEARNER)  # an even number of voters: a ready learner would be promoted
+    table.beat(2, 4)
+    assert name(4) in table[2].configuration.learners
+
+
+def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
+    table = led(3, SLOW)
+    table.isolate(3)
+    table.beat(1, 2 * SLOW.remove_ms // 50)
+    table.cut = set()
+    table.beat(1, 400)
+    table.isolate(3)
+    table[1].transfer(2)
+    table.beat(1, 1)
+    table.beat(2, 20)
+    assert not member_timers.is_silent_for(table[2], name(3), SLOW.remove_ms)
+
+
+def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():
+    table = led(7, QUICK)
+    table.join(1, 8)
+    table.isolate(7)
+    table.beat(1, 50)
+    assert table[1].configuration.voters == tuple([name(me) for me in (1, 2, 3, 4, 5, 6, 8)])

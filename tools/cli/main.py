@@ -55,7 +55,7 @@ GROUPS = (
 
 
 class Commands(TyperGroup):
-    """All commands. To `raftnow kill leader` it says that faults come after `fault`."""
+    """All commands. Given `kill leader`, it says that faults come after `fault`."""
 
     def resolve_command(self, ctx, args):
         if args[0] in KINDS and not self.get_command(ctx, args[0]):

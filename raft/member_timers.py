@@ -1,0 +1,87 @@
+"""How long each member has been silent, or each learner caught up, across changes of leader.
+
+These timers decide when a voter is replaced and when a learner is promoted. They run for minutes,
+and a leader may stay for only seconds. So while any timer runs, the leader broadcasts them all, and
+the next leader continues from the last report that it received. Time without a leader is not
+counted. Safety does not depend on any of this: it only decides when a change is proposed.
+
+    report   for each running timer: identity u32, kind u8, elapsed ms u32
+"""
+
+from struct import pack, unpack_from
+
+from raft.message import COUNTER_LIMIT, EVERYONE, MEMBER_TIMERS, const
+
+_SILENT = const(0)
+_CAUGHT_UP = const(1)
+_RECORD_SIZE = const(9)
+_REPORTS_MISSED_MAX = const(8)
+
+
+class Report:
+    """The last report that this node has sent or received."""
+
+    def __init__(self):
+        self.data = b""
+        self.at_ms = 0  # when it was sent or received
+        self.due_ms = 0  # leader: when to send the next one
+
+
+def silence_ms(raft, who):
+    """Leader: for how long follower `who` (identity) has answered neither us nor, if it has never
+    answered us, the leaders before us."""
+    follower = raft.followers[who]
+    inherited_ms = 0 if follower.heard_seq else follower.inherited_silence_ms
+    return raft.now_ms - follower.heard_ms + inherited_ms
+
+
+def is_silent_for(raft, who, duration_ms):
+    """Leader: True if follower `who` (identity) has been silent for `duration_ms`, and has had the
+    time to answer us: perhaps only the previous leader could not reach it."""
+    return not raft.heard_recently(who) and silence_ms(raft, who) >= duration_ms
+
+
+def report_if_due(raft):
+    """Leader: broadcast the running timers, once every `quorum_ms`."""
+    report = raft.timer_report
+    if raft.now_ms < report.due_ms:
+        return
+    report.at_ms = raft.now_ms
+    report.due_ms = raft.now_ms + raft.settings.quorum_ms
+    report.data = b""
+    for who in raft.followers:
+        silent_ms = silence_ms(raft, who)
+        caught_up_ms = raft.followers[who].caught_up_ms
+        if silent_ms > raft.settings.absent_ms:
+            report.data += _record(who, _SILENT, silent_ms)
+        elif caught_up_ms is not None and who in raft.configuration.learners:
+            report.data += _record(who, _CAUGHT_UP, raft.now_ms - caught_up_ms)
+    if report.data:
+        raft.outbox.add(MEMBER_TIMERS, EVERYONE, raft.term).data = report.data
+
+
+def _record(who, kind, elapsed_ms):
+    return pack("<IBI", who, kind, min(elapsed_ms, COUNTER_LIMIT - 1))
+
+
+def on_report(raft, message):
+    """Keep the report of this term's leader, in case we are the next one."""
+    if message.term == raft.term and message.src == raft.leader:
+        raft.timer_report.data = message.data
+        raft.timer_report.at_ms = raft.now_ms
+
+
+def inherit(raft):
+    """We have just become the leader: continue the timers of the last report."""
+    report = raft.timer_report
+    report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has left
+    if raft.heard_leader_ms - report.at_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms:
+        return  # heartbeats went on without reports, so all timers had stopped
+    for at in range(0, len(report.data) - _RECORD_SIZE + 1, _RECORD_SIZE):
+        who, kind, elapsed_ms = unpack_from("<IBI", report.data, at)
+        if who not in raft.followers:
+            continue
+        if kind == _SILENT:
+            raft.followers[who].inherit_silence(elapsed_ms)
+        else:
+            raft.followers[who].inherit_caught_up(raft.now_ms - elapsed_ms)
