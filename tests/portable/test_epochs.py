@@ -2,7 +2,8 @@
 new epoch before."""
 
 from collector.finder import Finder
-from raft.message import LEADER
+from raft.database import set_command
+from raft.message import COMMITTED, LEADER
 from tests.portable.testbed import KEY, Radio, Testbed
 
 END_MS = 2**30
@@ -37,6 +38,21 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
     assert testbed[leader].raft.role != LEADER, "it has handed over"
     assert silent_ms < 300
     testbed.open_session(testbed.leader().number)
+
+
+def test_writes_before_during_and_after_an_epoch_change_are_committed():
+    testbed = led()
+    writer = testbed[testbed.other_than()]
+    epoch = writer.driver.codec.epoch
+    results = []
+    for value in range(20):
+        if value == 5:
+            age(testbed, writer.number)
+        writer.driver.propose(set_command(0, value), lambda code, *_: results.append(code))
+        testbed.run(33)
+    testbed.run(500)
+    assert writer.driver.codec.epoch == epoch + 1
+    assert results == [COMMITTED] * 20
 
 
 def test_after_a_power_cut_no_frame_number_is_used_again():
