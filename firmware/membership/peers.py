@@ -14,7 +14,17 @@ Nobody can echo a frame before it was sent. So the stranger's clock is at most 6
 and that limits the age of everything that it sends. A frame is accepted if it is newer than the
 last one, and at most `late_ms` old: 2 s if a PC has sent it or receives it.
 
+A node may hear a peer that cannot hear it. Its questions then stay unanswered, so it asks other
+nodes to repeat them. The peer's answer echoes such a witness, whose clock the node knows: that
+limits the age of the answer just as well (an indirect echo).
+
+Any unverified frame may be a recording. So the HELLOs that such frames cause have a rate limit:
+_BURST at once, then one every _INTERVAL_MS.
+
     data of a HELLO   id u8, epoch u24, asks u8, seq u32 for each echo
+
+`asks` is 0, 1 (answer!) or 2 (answer, and others, repeat this question!). `seq` 0 echoes no frame:
+it is only a question. Then epoch 0 stands for any epoch.
 """
 
 from struct import pack, unpack_from
@@ -30,8 +40,20 @@ _PC_LATE_MS = const(2000)  # between a PC and a board, there may be a slow netwo
 _VERIFIED_MS = const(600_000)  # then crystals that differ by 100 ppm are 60 ms apart
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # between two HELLOs
-_TRIES = const(6)  # questions without an answer; after that, one each _ASK_MS
-_ASK_MS = const(400)
+_INTERVAL_MS = const(400)
+_BURST = const(7)
+_TRIES = const(5)  # this part of a burst may be used to repeat unanswered questions
+_ASKS_OTHERS = const(2)
+
+# Fields of a verified peer. It is a list, which takes less memory than an object.
+_EPOCH = const(0)
+_NEWEST_SEQ = const(1)  # of the frames that were accepted
+_AHEAD_MS = const(2)  # how far its clock is ahead of ours, at most
+_VERIFIED_AT_MS = const(3)  # our clock when that was proven
+
+# Fields of an echo that waits for our next HELLO.
+_SEQ = const(0)
+_ASKS = const(1)
 
 
 def echo(message, asks=False):
@@ -43,17 +65,31 @@ def _pack(src, epoch, asks, seq):
     return pack(_ECHO, src, epoch & 0xFFFF, epoch >> 16, asks, seq)
 
 
+def _unpack(data: bytes):
+    """Yield (id, epoch, asks, seq) of each echo in the data of a HELLO."""
+    for at in range(0, len(data) - _ECHO_SIZE + 1, _ECHO_SIZE):
+        src, low, high, asks, seq = unpack_from(_ECHO, data, at)
+        yield src, low | high << 16, asks, seq
+
+
 def find_echo(hello, codec):
-    """(seq, asks) that `hello` has for the station of `codec`, None if there is no echo. `seq` is
-    -1 if it echoes only frames of another boot."""
+    """(seq, asks) that `hello` has for the station of `codec` in its current epoch, None if it has
+    nothing. `seq` is 0 if it only asks."""
     found = None
-    for at in range(0, len(hello.data) - _ECHO_SIZE + 1, _ECHO_SIZE):
-        if hello.data[at] == codec.src:
-            _, low, high, asks, seq = unpack_from(_ECHO, hello.data, at)
-            if low | high << 16 != codec.epoch:
-                seq = -1
+    for src, epoch, asks, seq in _unpack(hello.data):
+        if src == codec.src and (epoch == codec.epoch or epoch == seq == 0):
             found = (seq, asks) if found is None else (max(seq, found[0]), asks or found[1])
     return found
+
+
+def _newest_sent_ms(peer: list) -> int:
+    """The earliest time on our clock at which the newest accepted frame of `peer` was sent."""
+    return peer[_NEWEST_SEQ] - peer[_AHEAD_MS]
+
+
+def _is_recent(peer: "list | None", clock_ms: int) -> bool:
+    """False if there is no such `peer`, or if it is time to verify it again."""
+    return peer is not None and clock_ms - peer[_VERIFIED_AT_MS] < _VERIFIED_MS // 2
 
 
 class Peers:
@@ -66,16 +102,16 @@ class Peers:
         self._late_ms = late_ms
         self._random_below = random_below
         self._epoch = codec.epoch
-        # By sender: [epoch, newest seq, how far its clock is ahead of ours at most, our clock when
-        # we learned that].
-        self._verified = {}
-        self.echoes = {}  # for our next HELLO: (id, epoch) -> [newest seq heard, asks]
+        self._verified = {}  # sender -> peer, at most _CAPACITY; only `_verify` adds
+        self._forgotten_seq = -1  # a HELLO that echoes no later frame may have been accepted before
+        self._echoes = {}  # (id, epoch) -> echo, at most _ECHOES_MAX; only `_add_echo` adds
+        self._offered = 0  # echoes that have competed for our next HELLO
         self.due_ms = None  # when our next HELLO has to leave, None: nobody waits for it
         self._greets = False  # our next HELLO leaves even without an echo
+        self._is_exempt = False  # no recording can have caused it: the rate limit does not apply
         self._said_seq = 0  # of our last HELLO
         self._next_ms = 0  # earliest time of our next HELLO
-        self._ask_ms = 0  # earliest time of our next question
-        self._tries = 0
+        self._refilled_ms = 0  # the rate limit allows a whole burst again from then on
 
     def refuses(self, message, now_ms, asks=True):
         """Why `message`, an authentic frame, does not count: "replay" or "unverified". None if it
@@ -83,114 +119,200 @@ class Peers:
         if self._epoch != self._codec.epoch:  # our own clock has started again
             self._epoch = self._codec.epoch
             self._verified.clear()
+            self._forgotten_seq = -1
             self._said_seq = 0
-        if message.type == codes.HELLO or message.type == codes.ANNOUNCE:
-            self._read_echo(message, now_ms)
-        peer = self._verified.get(message.sender)
-        if peer is None or peer[0] != message.epoch:
-            age_ms = _VERIFIED_MS
-        elif message.seq <= peer[1]:
+        peer = self._peer_of(message)
+        if peer is not None and message.seq <= peer[_NEWEST_SEQ]:
             return "replay"
-        else:
-            clock_ms = self._codec.clock(now_ms)
-            age_ms = clock_ms - peer[3]
-            if abs(clock_ms - message.seq + peer[2]) > self._late(message):
-                age_ms = _VERIFIED_MS  # the frame is late, or one of the clocks has stopped
-        if asks and age_ms >= _VERIFIED_MS // 2:
-            self.answer(message, now_ms, True)
-        if age_ms >= _VERIFIED_MS:
-            return "unverified"
-        peer[1] = message.seq
+        clock_ms = self._codec.clock(now_ms)
+        has_echoes = message.type == codes.HELLO or message.type == codes.ANNOUNCE
+        found = find_echo(message, self._codec) if has_echoes else None
+        if has_echoes:
+            self._verify_by_echo(message, found, now_ms)
+            peer = self._peer_of(message)
+        is_fresh = peer is not None and self._accept(message, peer, clock_ms)
+        if found is not None:
+            seq, is_asked = found
+            if is_asked and not 0 < seq < self._said_seq:  # else our last HELLO is on its way
+                self._echo(message, now_ms, False, is_fresh)
+        if is_fresh and message.type == codes.HELLO:
+            self._repeat_questions(message, now_ms)
+        if asks and not (is_fresh and _is_recent(peer, clock_ms)):
+            self._echo(message, now_ms, True, False)
+        return None if is_fresh else "unverified"
+
+    def _peer_of(self, message) -> "list | None":
+        peer = self._verified.get(message.sender)
+        return peer if peer is not None and peer[_EPOCH] == message.epoch else None
+
+    def _find(self, src: int, epoch: int) -> "list | None":
+        """The verified peer that an echo names."""
+        for sender in self._verified:
+            if sender & 0xFF == src and self._verified[sender][_EPOCH] == epoch:
+                return self._verified[sender]
         return None
 
     def _late(self, message):
         is_far = message.src >= codes.FIRST_PC or self._codec.src >= codes.FIRST_PC
         return _PC_LATE_MS if is_far else self._late_ms
 
-    def _read_echo(self, message, now_ms):
-        """`message` may verify its sender, and may ask us to answer."""
-        found = find_echo(message, self._codec)
-        if found is None:
-            return
-        seq, asks = found
-        if seq >= 0:
-            self._verify(message, seq)
-        if asks and not 0 <= seq < self._said_seq:  # else it has not heard our last HELLO yet
-            self.answer(message, now_ms)
+    def _accept(self, message, peer: list, clock_ms: int) -> bool:
+        """Accept `message`, a new frame of `peer`, if it is fresh; return whether it is."""
+        age_ms = clock_ms - message.seq + peer[_AHEAD_MS]
+        late_ms = self._late(message)
+        if age_ms > late_ms or clock_ms - peer[_VERIFIED_AT_MS] >= _VERIFIED_MS:
+            return False
+        if age_ms < -late_ms:  # one of the clocks has jumped
+            self._forget(message.sender, clock_ms)
+            return False
+        if age_ms < 0:  # no frame arrives before it is sent: the peer's clock has gained on ours
+            peer[_AHEAD_MS] -= age_ms
+        peer[_NEWEST_SEQ] = message.seq
+        return True
 
-    def _verify(self, message, seq):
-        """`message` was made after `seq` of our clock."""
+    def _forget(self, sender: int, clock_ms: int) -> None:
+        """Forget a peer. The HELLOs that were accepted from it must not verify it again."""
+        accepted_ms = min(clock_ms, _newest_sent_ms(self._verified.pop(sender)) + _PC_LATE_MS)
+        self._forgotten_seq = max(self._forgotten_seq, accepted_ms)
+
+    # Verification.
+
+    def _verify_by_echo(self, message, found: "tuple | None", now_ms: int) -> None:
+        """Verify the sender of `message` if it echoes us (`found`), or else a witness."""
+        if found is not None and found[0]:
+            self._verify(message, found[0], found[0], now_ms)
+        elif self._is_unanswered(now_ms):
+            clock_ms = self._codec.clock(now_ms)
+            for src, epoch, _, seq in _unpack(message.data):
+                witness = self._find(src, epoch)
+                if witness and _is_recent(witness, clock_ms) and 0 < seq <= witness[_NEWEST_SEQ]:
+                    # The proof is as old as the witness's: peers must not renew each other's.
+                    after_ms = seq - witness[_AHEAD_MS]
+                    self._verify(message, after_ms, witness[_VERIFIED_AT_MS], now_ms)
+
+    def _verify(self, message, after_ms: int, proven_ms: int, now_ms: int) -> None:
+        """`message` was made after `after_ms`, by a proof from `proven_ms`; both on our clock."""
+        clock_ms = self._codec.clock(now_ms)
+        late_ms = self._late(message)
+        if clock_ms - after_ms > late_ms:
+            return  # it may be a recording
         verified = self._verified
         peer = verified.get(message.sender)
-        ahead_ms = message.seq - seq
+        ahead_ms = message.seq - after_ms
         if peer is None:
-            if len(verified) == _CAPACITY:
-                del verified[min(verified, key=lambda who: verified[who][3])]
-        elif peer[0] != message.epoch:
-            # Epochs only grow, except on a board without a journal, or whose flash was erased.
-            is_next = message.epoch > peer[0] and message.incarnation > 0
-            if not is_next and seq <= peer[3] + self._late(message):
-                return  # it may be from an earlier boot
-        elif message.seq <= peer[1]:
-            return
-        elif ahead_ms >= peer[2] and seq - peer[3] < _VERIFIED_MS // 2:
-            ahead_ms, seq = peer[2], peer[3]  # an older frame was echoed: what we know is better
-        verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, seq]
-        self.echoes.pop((message.src, message.epoch), None)
-        self.echoes.pop((message.src, 0), None)
-        self._tries = 0
-        if not self.echoes and not self._greets:
-            self.due_ms = None
-
-    def answer(self, message, now_ms, asks=False):
-        """Echo `message` in our next HELLO: that verifies us for its sender, or `asks` it."""
-        who = message.src, message.epoch
-        echoed = self.echoes.get(who)
-        if echoed is None:
-            if len(self.echoes) == _ECHOES_MAX:
+            if after_ms <= self._forgotten_seq:
                 return
-            self.echoes[who] = [message.seq, asks]
-        else:
-            # An old frame that is played back must not hide a newer one.
-            echoed[0] = max(echoed[0], message.seq)
-            echoed[1] = asks
-        # Boards that were all asked do not answer together. A single answer is not delayed.
-        spread_ms = _JITTER_MS if message.dst == codes.EVERYONE else 0
-        self._soon(max(now_ms, self._ask_ms) if asks else now_ms, spread_ms)
+            if len(verified) == _CAPACITY:
+                self._forget(self._least_recent(), clock_ms)
+        elif peer[_EPOCH] != message.epoch:
+            # Epochs only grow, except on a board without a journal, or whose flash was erased.
+            is_next = message.epoch > peer[_EPOCH] and message.incarnation > 0
+            if not is_next and after_ms <= _newest_sent_ms(peer) + late_ms:
+                return  # it may be from an earlier boot
+        peer = self._peer_of(message)
+        # Keep the known offset if it is recent and tighter, and this frame does not refute it.
+        is_tighter = peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
+        if not (is_tighter and _is_recent(peer, clock_ms)):
+            verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, proven_ms]
+            self._refilled_ms -= _INTERVAL_MS  # a handshake that was needed is free
+        self._echoes.pop((message.src, message.epoch), None)
+        self._echoes.pop((message.src, 0), None)
+        if not self._echoes and not self._greets:
+            self.due_ms = None
+            self._is_exempt = False
+
+    def _least_recent(self) -> int:
+        return min(self._verified, key=lambda sender: _newest_sent_ms(self._verified[sender]))
+
+    def _repeat_questions(self, hello, now_ms: int) -> None:
+        """Be a witness for the sender of `hello`, if it needs one for a peer that we hear."""
+        since_ms = self._codec.clock(now_ms) - self._late_ms
+        for src, epoch, asks, _ in _unpack(hello.data):
+            peer = self._find(src, epoch) if asks == _ASKS_OTHERS else None
+            if peer is not None and _newest_sent_ms(peer) >= since_ms:
+                self._add_echo(src, epoch, 0, True, True)
+                self.answer(hello, now_ms)
+
+    # Our next HELLO.
+
+    def answer(self, message, now_ms):
+        """Echo `message`, a fresh frame, in our next HELLO: that verifies us for its sender."""
+        self._echo(message, now_ms, False, True)
 
     def ask(self, member, now_ms):
         """Ask board `member` (id) for a HELLO."""
-        self.echoes[member, 0] = [0, True]
-        self._soon(max(now_ms, self._ask_ms))
+        self._add_echo(member, 0, 0, True, False)
+        self._schedule(now_ms, False)
 
     def greet(self, now_ms):
         """Send a HELLO soon, even if there is nothing to echo."""
         self._greets = True
-        self._soon(now_ms)
+        self._schedule(now_ms, True)
 
-    def _soon(self, at_ms, spread_ms=0):
-        at_ms = max(at_ms, self._next_ms)
+    def _echo(self, message, now_ms: int, asks: bool, is_exempt: bool) -> None:
+        self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
+        # Boards that were all asked do not answer together. A single answer is not delayed.
+        is_one_of_many = message.dst == codes.EVERYONE and self._codec.src < codes.FIRST_PC
+        self._schedule(now_ms, is_exempt, _JITTER_MS if is_one_of_many else 0)
+
+    def _add_echo(self, src: int, epoch: int, seq: int, asks: bool, is_exempt: bool) -> None:
+        """If there are more echoes than fit, a random sample of them stays (reservoir sampling), so
+        the timing of recordings does not matter. An exempt echo always gets in."""
+        echoes = self._echoes
+        echoed = echoes.get((src, epoch))
+        if echoed is not None:
+            # An old frame that is played back must not hide a newer one.
+            echoed[_SEQ] = max(echoed[_SEQ], seq)
+            echoed[_ASKS] = echoed[_ASKS] or asks
+            return
+        self._offered += 1
+        if len(echoes) == _ECHOES_MAX:
+            slot = self._random_below(_ECHOES_MAX if is_exempt else self._offered)
+            if slot >= _ECHOES_MAX:
+                return
+            del echoes[list(echoes)[slot]]
+        echoes[src, epoch] = [seq, asks]
+
+    def _schedule(self, now_ms: int, is_exempt: bool, spread_ms: int = 0) -> None:
+        at_ms = max(now_ms, self._next_ms)
+        if is_exempt:
+            self._is_exempt = True
+        else:
+            at_ms = max(at_ms, self._refilled_ms - (_BURST - 1) * _INTERVAL_MS)
         if self.due_ms is None or at_ms + spread_ms < self.due_ms:
             self.due_ms = at_ms + (self._random_below(spread_ms) if spread_ms else 0)
 
+    def _is_unanswered(self, now_ms: int) -> bool:
+        """True if we have recently asked _TRIES times without success."""
+        return self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
+
     def fill(self, hello, now_ms):
-        """Put the echoes into `hello`, which leaves now."""
-        echoes = self.echoes
-        data = [_pack(who[0], who[1], echoes[who][1], echoes[who][0]) for who in echoes]
-        hello.data = b"".join(data)
+        """Put the echoes into `hello`, which leaves now. Returns (id, epoch) of the stations whose
+        frames it echoes."""
+        echoes, self._echoes = self._echoes, {}
+        if echoes and not self._is_exempt:
+            # A caller may send before `due_ms`. That must not delay later HELLOs without limit.
+            spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
+            self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
+        is_unanswered = self._is_unanswered(now_ms)
+        question = _ASKS_OTHERS if is_unanswered else 1
+        hello.data = b"".join(
+            [
+                _pack(src, epoch, question if asks else 0, seq)
+                for (src, epoch), (seq, asks) in echoes.items()
+            ]
+        )
         if len(echoes) == 1:
             one = hello.data[0]
             if one >= codes.FIRST_PC or self._codec.src >= codes.FIRST_PC:
                 hello.dst = one  # other boards need not listen to it
         self._said_seq = self._codec.clock(now_ms)
-        self._greets = False
+        self._greets = self._is_exempt = False
+        self._offered = 0
         self.due_ms = None
-        asked = {who[0] for who in echoes if echoes[who][1]}
-        echoes.clear()
         self._next_ms = now_ms + _PAUSE_MS
-        self._tries += len(asked) > 0
-        if self._tries >= _TRIES:
-            self._ask_ms = now_ms + _ASK_MS
-        else:
-            for member in asked:
-                self.ask(member, now_ms)  # again, unless it answers before
+        for (src, epoch), (_, asks) in echoes.items():
+            if asks and not is_unanswered:  # ask again, unless it answers before
+                self._add_echo(src, epoch, 0, True, False)
+                self._schedule(now_ms, False)
+        return [who for who in echoes if echoes[who][_SEQ]]

@@ -2,6 +2,7 @@
 (firmware.membership.peers)."""
 
 from collections.abc import Callable
+from random import Random
 
 from firmware.membership.peers import Peers
 from raft.message import EVERYONE, HELLO, Message
@@ -18,7 +19,7 @@ class Handshake:
         send: Callable[[Message, int], int],
         introduced: Callable[[int, int, int], None],
     ):
-        self._peers = Peers(codec, 0, lambda _: 0)
+        self._peers = Peers(codec, 0, Random(codec.epoch).randrange)
         self._send = send
         self._introduced = introduced
 
@@ -33,12 +34,10 @@ class Handshake:
         """Send a HELLO if one is due."""
         if self._peers.due_ms is None or now_ms < self._peers.due_ms:
             return
-        named = list(self._peers.echoes)
         hello = Message()
         hello.type = HELLO
         hello.dst = EVERYONE
-        self._peers.fill(hello, now_ms)
+        echoed = self._peers.fill(hello, now_ms)
         self._send(hello, now_ms)
-        for node, epoch in named:
-            if epoch:  # 0: this HELLO asks the board, and does not answer it
-                self._introduced(node, epoch, now_ms)
+        for node, epoch in echoed:
+            self._introduced(node, epoch, now_ms)
