@@ -1,82 +1,167 @@
-# `make fuzz RUNS=2000` installs what is needed, and runs `raftnow fuzz --runs 2000`. Each variable is an
-# option of the command: `raftnow fuzz --help` lists them.
+# `make` lists the targets. Each one first installs what it needs into build/venv.
 
 PYTHON ?= python3
-RAFTNOW = build/venv/bin/raftnow
-SETUP = @$(PYTHON) tools/bootstrap.py
-# Without a screen, the demo prints text, and does not need Qt.
-SCREEN = $(if $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname)),viewer)
+VENV := build/venv
+BIN := $(VENV)/bin
+RAFTNOW := $(BIN)/raftnow
+RIGS := $(BIN)/python -m rigs
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-compile
+PYTEST := $(BIN)/python -m pytest -n 4 --dist loadgroup --no-loadscope-reorder
 
-VALUES = APP BOARDS BROKER BUG DEATHS HASS IMAGE MINUTES NAME ONLY PORT ROLE RUNS SECONDS SEED SEEDS STATES
-FLAGS = CALM DRY OTHERS
-lower = $(shell echo $(1) | tr A-Z a-z)
-said = $(findstring command,$(origin $(1)))
-OPTIONS = $(foreach name,$(VALUES),$(if $(call said,$(name)),--$(call lower,$(name)) "$($(name))")) \
-	$(foreach name,$(FLAGS),$(if $(call said,$(name)),--$(call lower,$(name))))
+# Options, as in `make fuzz RUNS=2000`. ARGS is passed to the command as it is. They are cleared
+# here so that environment variables of the same names have no effect.
+ARGS :=
+APP :=
+BOARDS :=
+MINUTES :=
+NAME :=
+ONLY :=
+PORT :=
+RECORD :=
+RUNS :=
+SECONDS :=
+SEED :=
+SEEDS :=
+STATES :=
+FOR := viewer flash web
 
-COMMANDS = demo viewer web flash smoke sim fuzz explore mutants powercuts soak home assistant bench ram rewrite pictures
-.PHONY: help $(COMMANDS) setup test shrink lint computers docs clean
+# Without a screen, the demo runs in the terminal and does not need Qt.
+SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
+DOCS_NEEDS := $(VENV)/docs.installed build/official
 
-help:                     ## show this list
-	@sed -n 's/^\([a-z]*\):[^#]*## */\1\t/p' $(MAKEFILE_LIST) | expand -t 12
+.DEFAULT_GOAL := help
+.PHONY: help demo flash viewer web setup test test-all lint sim fuzz shrink explore powercuts mutants \
+	soak home assistant bench ram rewrite pictures computers docs lock qt clean
 
-demo: NEEDS = $(SCREEN)   ## try it without hardware: simulated boards in a window; APP=file: your program
-flash: NEEDS = flash      ## make a cluster of the boards on USB; APP=file: your program
-viewer: NEEDS = viewer    ## show your cluster in a window
-web: NEEDS = web          ## show your cluster in a browser; OTHERS=1: also on other devices
+help: ## show this list
+	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 12
 
-setup: FOR = viewer flash web  ## only install what the commands need; FOR=web: only for web
-setup:
-	$(SETUP) $(FOR)
+# For users.
 
-test:                     ## run all tests
-	$(SETUP) viewer flash web virtual dev
-	@build/venv/bin/python -m pytest -n 4 --dist loadgroup --no-loadscope-reorder
+demo: $(VENV)/base.installed $(if $(SCREEN),qt) ## try it without hardware; APP=file runs your app
+	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ARGS)
 
-lint:                     ## check style and types
-	$(SETUP) dev
-	@build/venv/bin/ruff check .
-	@build/venv/bin/basedpyright
+flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
+	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS)
 
-smoke: NEEDS = virtual    ## a short test on virtual boards: write, switch boards off, read back
-soak: NEEDS = virtual     ## test virtual boards with faults for MINUTES=n
-sim:                      ## one run of the simulator with faults; SEED=n: another one
-fuzz:                     ## RUNS=n runs of the simulator with faults, until one breaks a rule of Raft
-explore:                  ## try every state that three boards can reach, up to a limit
-powercuts:                ## cut the power before and during every write to flash
-mutants: NEEDS = dev virtual  ## put known bugs into the core: the tests must notice each
-home: NEEDS = virtual     ## test virtual boards with an MQTT broker
-assistant: NEEDS = virtual  ## test virtual boards with a real Home Assistant; HASS=its program
-bench: NEEDS = dev flash  ## measure airtime, latency and recovery in the simulator
-ram: NEEDS = dev flash    ## measure how much of a board's memory raftnow needs
-rewrite: NEEDS = dev flash  ## update the generated parts of docs/ and the scenarios; read the diff
-pictures: NEEDS = viewer web dev  ## take the pictures in docs/ from the running demo
+viewer: qt ## show your cluster in the desktop viewer
+	@$(RAFTNOW) viewer $(ARGS)
 
-flash: MORE = $(if $(PORT),,--all)
+web: $(VENV)/web.installed ## show your cluster in a browser
+	@$(RAFTNOW) web $(ARGS)
 
-$(COMMANDS):
-	$(SETUP) $(NEEDS)
-	@$(RAFTNOW) $@ $(MORE) $(OPTIONS)
+setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=web: for one extra
 
-shrink:                   ## make a short scenario of a run that failed in fuzz; SEED=n: its seed
-	$(SETUP)
-	@$(RAFTNOW) shrink $(SEED)
+# Tests. Each campaign ends with one line of JSON.
 
-computers:                ## test the wheel on Windows and a Raspberry Pi, both emulated
-	$(SETUP) dev
-	@build/venv/bin/python .ci/computers
+test: $(VENV)/test.installed build/official ## run the fast tests
+	@$(PYTEST) -m "not slow" $(ARGS)
 
-docs:                     ## make the website in build/site
-	$(SETUP) dev flash
+test-all: test lint $(VENV)/docs.installed ## also run the linters and the slow tests
+	@$(PYTEST) -m slow $(ARGS)
+
+lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/stubs.installed ## check format, style, layers and types
+	@$(BIN)/ruff format --check --quiet .
+	@$(BIN)/ruff check --quiet .
+	@$(BIN)/lint-imports --no-cache --no-logo
+	@$(BIN)/basedpyright
+
+sim: $(VENV)/base.installed ## one simulator run with random faults; SEED=n chooses it
+	@$(RIGS) sim $(SEED:%=--seed %) $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
+
+fuzz: $(VENV)/base.installed ## RUNS=n simulator runs, until one violates an invariant
+	@$(RIGS) fuzz $(RUNS:%=--runs %) $(SEED:%=--seed %) $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ARGS)
+
+shrink: $(VENV)/base.installed ## reduce the failing fuzz run SEED=n to a short scenario
+	@$(RIGS) shrink $(SEED) $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ARGS)
+
+explore: $(VENV)/base.installed ## visit the states that three nodes can reach, up to STATES=n
+	@$(RIGS) explore $(STATES:%=--states %) $(ARGS)
+
+powercuts: $(VENV)/base.installed ## cut the power before and during every flash write
+	@$(RIGS) powercuts $(SEEDS:%=--seeds %) $(SEED:%=--first-seed %) $(ARGS)
+
+mutants: $(VENV)/test.installed ## put known bugs into the firmware: the tests must detect each
+	@$(RIGS) mutants $(if $(ONLY),--only "$(ONLY)") $(ARGS)
+
+soak: $(VENV)/test.installed ## run virtual boards with faults for MINUTES=n
+	@$(RIGS) soak $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(BOARDS:%=--boards %) $(ARGS)
+
+home: $(VENV)/test.installed ## test virtual boards with Mosquitto
+	@$(RIGS) home $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)
+
+assistant: $(VENV)/test.installed ## test virtual boards with a real Home Assistant
+	@$(RIGS) assistant $(ARGS)
+
+bench: $(VENV)/test.installed ## measure airtime, latency and failover in the simulator
+	@$(RIGS) bench $(NAME:%=--name %) $(ARGS)
+
+ram: $(VENV)/test.installed build/official ## measure how much of a board's memory raftnow needs
+	@$(RIGS) ram $(ARGS)
+
+computers: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi
+	@$(BIN)/python .ci/computers
+
+# Documentation.
+
+rewrite: $(VENV)/test.installed ## update the generated parts of docs/ and the scenarios; read the diff
+	@$(RIGS) rewrite
+
+pictures: qt $(VENV)/test.installed $(VENV)/docs.installed ## take the screenshots in docs/
+	@$(RIGS) pictures
+
+docs: $(DOCS_NEEDS) ## build the website in build/site
 	@rm -rf build/pages && mkdir -p build/pages/tools
-	@cp -r CHANGELOG.md CONTRIBUTING.md LICENSE docs firmware tests build/pages
+	@cp -r CHANGELOG.md CONTRIBUTING.md LICENSE docs examples firmware rigs tests build/pages
 	@cp -r tools/sim build/pages/tools
 	@sed -e 's|^\*\*Try it now\*\*|[&](try/index.html)|' \
 		-e 's|^\*\*Install from the browser\*\*|[&](install/index.html)|' -e '/under \*About\*/d' README.md > build/pages/index.md
-	@build/venv/bin/python -m tools.demo.site build/pages/try
-	@build/venv/bin/python -m tools.install.site build/pages/install
-	@build/venv/bin/zensical build --strict
+	@$(BIN)/python -m rigs.docs.demo_page build/pages/try
+	@$(BIN)/python -m rigs.docs.install_page build/pages/install
+	@$(BIN)/zensical build --strict
 	@echo "to read it: python3 -m http.server --directory build/site"
 
-clean:                    ## delete build/
+# Set-up. A stamp file is written only after its step has succeeded, so it is safe to interrupt.
+
+# A venv contains absolute paths, so it is created again when the clone has been moved.
+CREATED := $(VENV)/created-$(firstword $(shell pwd -P | cksum))
+$(CREATED):
+	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("raftnow needs Python 3.11 or later")'
+	$(PYTHON) -m venv --clear $(VENV)
+	@touch $@
+
+$(VENV)/base.installed: $(CREATED) requirements/base.txt pyproject.toml
+	$(PIP) --requirement requirements/base.txt
+	$(PIP) --no-build-isolation --editable .
+	@echo "to type 'raftnow' without its path: source $(BIN)/activate" >&2
+	@touch $@
+
+# In the venv, MicroPython's stubs would hide `time` and `os` when the host's code is checked.
+$(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
+	$(PIP) --upgrade --target build/stubs --requirement $<
+	@touch $@
+
+$(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
+	$(PIP) --no-build-isolation --requirement $<
+	@touch $@
+
+build/official: | $(VENV)/base.installed
+	$(BIN)/python -m rigs.official_images
+
+# As root on Debian, install Qt's system libraries if they are missing. For other users, the viewer
+# says what to install.
+qt: $(VENV)/viewer.installed
+	@[ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null \
+		|| dpkg -s $$(cat host_ui/window/debian-packages.txt) >/dev/null 2>&1 \
+		|| (set -x; apt-get update -qq && xargs apt-get install -qq --no-install-recommends <host_ui/window/debian-packages.txt)
+
+EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-default-groups
+lock: ## update requirements/ from pyproject.toml; needs uv
+	$(EXPORT) --group build --output-file requirements/base.txt
+	for extra in viewer flash web; do $(EXPORT) --extra $$extra --output-file requirements/$$extra.txt; done
+	$(EXPORT) --all-extras --group test --output-file requirements/test.txt
+	$(EXPORT) --extra flash --group docs --output-file requirements/docs.txt
+	for group in lint stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
+
+clean: ## delete build/
 	rm -rf build

@@ -9,14 +9,14 @@ import os
 import select
 import socket
 
-from collector.finder import Finder
-from collector.relay import Collector
-from collector.serial import SerialSocket
-from collector.wifi import AccessPoint, Station
-from firmware.health import supervisor
-from firmware.health.housekeeping import RadioCheck
-from firmware.radio.espnow import Radio
-from raft.message import const
+from raftnow.collector.finder import Finder
+from raftnow.collector.relay import Collector
+from raftnow.collector.serial import SerialSocket
+from raftnow.collector.wifi import AccessPoint, Station
+from raftnow.firmware.health import supervisor
+from raftnow.firmware.health.housekeeping import RadioCheck
+from raftnow.firmware.radio.espnow import Radio
+from raftnow.raft.message import const
 
 _RXBUF_BYTES = const(8192)  # more than on other boards: Wi-Fi keeps the collector waiting
 

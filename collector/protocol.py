@@ -28,9 +28,9 @@ the frames.
 
 from struct import pack, pack_into, unpack_from
 
-from raft.auth import Authenticator, derive
-from raft.message import const
-from raft.wire import FRAME_MAX, HEADER_SIZE, TAG_SIZE
+from raftnow.raft.auth import Authenticator, derive
+from raftnow.raft.message import const
+from raftnow.raft.wire import FRAME_MAX, HEADER_SIZE, TAG_SIZE
 
 MAGIC = b"RN"
 VERSION = const(4)

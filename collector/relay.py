@@ -7,9 +7,9 @@ a subscribed PC goes to the radio, up to a limit per second (collector/protocol.
 from hashlib import sha256
 from struct import unpack_from
 
-from collector import protocol
-from raft.message import const
-from raft.wire import TAG_SIZE
+from raftnow.collector import protocol
+from raftnow.raft.message import const
+from raftnow.raft.wire import TAG_SIZE
 
 _BATCH_MS = const(10)  # a frame waits at most this long for others to fill the datagram
 _FRAMES_A_STEP = const(32)

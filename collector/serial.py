@@ -12,7 +12,7 @@ import select
 import sys
 from binascii import crc32
 
-from raft.message import const
+from raftnow.raft.message import const
 
 END = b"\x7e"
 ADDRESS_SIZE = const(6)

@@ -3,7 +3,7 @@ channel."""
 
 import network
 
-from raft.message import const
+from raftnow.raft.message import const
 
 _TEND_MS = const(500)
 _SAY_MS = const(10_000)

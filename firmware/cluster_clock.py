@@ -6,7 +6,7 @@ that it has. This is not the time of day: it starts when the cluster starts, and
 boards were off at once.
 """
 
-from raft.message import const
+from raftnow.raft.message import const
 
 _MASK = const(0x3FFFFFFF)  # it counts to 2**30 ms (12.4 days) and starts again, as time.ticks_ms()
 _HALF = const(0x20000000)

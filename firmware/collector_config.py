@@ -2,9 +2,9 @@
 
 from binascii import unhexlify
 
-from firmware.config_values import ConfigError, choice, text, whole
-from raft.auth import cluster_hash, title
-from raft.message import const
+from raftnow.firmware.config_values import ConfigError, choice, text, whole
+from raftnow.raft.auth import cluster_hash, title
+from raftnow.raft.message import const
 
 _GENERATIONS = const(8)  # after more recoveries of the cluster, this config is too old
 LINKS = ("access point", "station", "serial")

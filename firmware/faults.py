@@ -9,9 +9,9 @@ Data of a FAULT (raft.wire): amount u16, duration u16 in seconds, then ids of bo
 
 from struct import pack, unpack_from
 
-from raft import message as codes
-from raft.message import const
-from raft.wire import HEADER_SIZE
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+from raftnow.raft.wire import HEADER_SIZE
 
 HEAL = const(0)  # end all faults
 MUTE = const(1)  # the board loses `amount` percent of what it sends

@@ -1,7 +1,7 @@
 """The LED shows what a board does: each state has a pattern that repeats every two seconds."""
 
-from raft import message as codes
-from raft.message import const
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
 
 STEP_MS = const(125)
 STEPS = const(16)

@@ -2,18 +2,18 @@
 
 
 def collect(config):
-    from collector.main import run
+    from raftnow.collector.main import run
 
     run(config)
 
 
 def start():
-    from firmware.start import start
+    from raftnow.firmware.start import start
 
     return start(collect)
 
 
 if not globals().get("safe_mode"):
-    from firmware.health import supervisor
+    from raftnow.firmware.health import supervisor
 
     supervisor.run(start)

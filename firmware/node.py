@@ -6,10 +6,10 @@ import time
 
 import esp32
 
-from firmware.health import supervisor
-from firmware.health.housekeeping import Garbage, RadioCheck
-from firmware.membership.recovery import MustRejoin
-from raft.message import NOBODY, const
+from raftnow.firmware.health import supervisor
+from raftnow.firmware.health.housekeeping import Garbage, RadioCheck
+from raftnow.firmware.membership.recovery import MustRejoin
+from raftnow.raft.message import NOBODY, const
 
 _WAIT_MAX_MS = const(10)  # then other tasks, such as the program's, get their turn
 _AWAKE_MS = const(3)  # if there is more to do so soon, a longer sleep would miss it

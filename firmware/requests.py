@@ -1,11 +1,11 @@
 """Answers the requests of PCs: polls for the board's state, orders, and faults to inject."""
 
-from firmware.health import counts
-from firmware.radio.neighbours import Neighbours
-from raft import membership
-from raft import message as codes
-from raft.core import Busy, NotLeader
-from raft.wire import FREE_IN_STATUS
+from raftnow.firmware.health import counts
+from raftnow.firmware.radio.neighbours import Neighbours
+from raftnow.raft import membership
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy, NotLeader
+from raftnow.raft.wire import FREE_IN_STATUS
 
 _CHANGES = {
     codes.ORDER_REMOVE: codes.REMOVED,
@@ -120,7 +120,7 @@ class Requests:
         elif part == codes.HOME:
             image = b"" if driver.gateway is None else driver.gateway.told()
         elif part == codes.FIRMWARE:
-            from firmware.programs import patches
+            from raftnow.firmware.programs import patches
 
             image = patches.status()
         else:

@@ -7,18 +7,18 @@ import time
 import esp32
 from machine import Pin
 
-from firmware.config import ConfigError, load
-from firmware.driver import Driver
-from firmware.health import supervisor
-from firmware.led import Led
-from firmware.membership.identity import Identity
-from firmware.node import Node
-from firmware.radio.channels import Channels
-from firmware.radio.espnow import Radio, random_below
-from firmware.storage.files import Files
-from firmware.storage.journal import Journal
-from firmware.storage.ringstore import RingStore
-from firmware.storage.store import JournalDamaged
+from raftnow.firmware.config import ConfigError, load
+from raftnow.firmware.driver import Driver
+from raftnow.firmware.health import supervisor
+from raftnow.firmware.led import Led
+from raftnow.firmware.membership.identity import Identity
+from raftnow.firmware.node import Node
+from raftnow.firmware.radio.channels import Channels
+from raftnow.firmware.radio.espnow import Radio, random_below
+from raftnow.firmware.storage.files import Files
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.store import JournalDamaged
 
 _PROGRAMS = ("app.py", "app.mpy")
 
@@ -49,7 +49,7 @@ def _run(node):
         while True:
             if node.driver.programs.runs or _has_program():
                 # With asyncio, which only programs need.
-                from firmware.programs.runner import Runner
+                from raftnow.firmware.programs.runner import Runner
 
                 Runner(node).run(is_start)
             else:
@@ -70,7 +70,7 @@ def member(config):
     radio = Radio(channel, txpower=config.txpower, rate=config.rate)
     faults = None
     if config.faults:  # the driver then reaches the radio through it
-        from firmware.faults import Faults
+        from raftnow.firmware.faults import Faults
 
         pause_max_ms = config.watchdog_s * 500
         clock_ms = supervisor.clock.now_ms
@@ -93,8 +93,8 @@ def member(config):
     driver.use_channels(Channels(driver, radio, identity.keep_channel))
     driver.use_programs(Files(), supervisor.restart)
     if config.home is not None:
-        from firmware.home.gateway import Gateway
-        from firmware.home.wifi import Router
+        from raftnow.firmware.home.gateway import Gateway
+        from raftnow.firmware.home.wifi import Router
 
         router = Router(radio, config.home.wifi, config.home.wifi_password)
         driver.use_gateway(Gateway(driver, config.home, router))

@@ -9,11 +9,11 @@ from textual.app import App
 from textual.binding import Binding
 from textual.widgets import DataTable, Footer, Input, Label, RichLog
 
-from host_ui.client.database import shortened
-from host_ui.client.printing import printable
-from host_ui.model.board_state import ROLE_SIGNS, counted
-from host_ui.model.filter import Filter, FilterError
-from raft.message import NOBODY
+from raftnow.host_ui.client.database import shortened
+from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.model.board_state import ROLE_SIGNS, counted
+from raftnow.host_ui.model.filter import Filter, FilterError
+from raftnow.raft.message import NOBODY
 
 PUMP_S = 0.05
 SHOW_S = 0.2

@@ -7,13 +7,12 @@ import time
 from collections.abc import Iterator
 from typing import TextIO
 
-import host_ui.client  # noqa: F401  first: boards' code needs its `cryptolib`
-from host_ui.client.cluster import Cluster
-from host_ui.client.link import Link
-from host_ui.client.printing import printable, say
-from host_ui.model.alarms import PROPERTIES
-from host_ui.model.events import Event
-from host_ui.model.timeline import History, Live
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.printing import printable, say
+from raftnow.host_ui.model.alarms import PROPERTIES
+from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.timeline import History, Live
 
 PUMP_S = 0.05
 
@@ -75,7 +74,7 @@ def watch(
     if plain or not all(one.isatty() for one in (sys.stdin, sys.stdout, sys.stderr)):
         watch_lines(cluster, seconds, record=record)
         return
-    from host_ui.terminal import Terminal
+    from raftnow.host_ui.terminal import Terminal
 
     with Watch(cluster, record) as watching:
         Terminal(watching, seconds).run()

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from aiohttp import WSMsgType, web
 
-from host_ui.client.cluster import Cluster
-from host_ui.page.page import Page
-from host_ui.watch import PUMP_S, Watch
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.page.page import Page
+from raftnow.host_ui.watch import PUMP_S, Watch
 
 FILES = Path(__file__).with_name("page")
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}

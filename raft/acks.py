@@ -14,7 +14,7 @@ term, and hears that a majority has them on flash, knows without another frame t
 committed.
 """
 
-from raft.message import ACK, FOLLOWER, NOBODY, PROMISED, SUCCESS, VOTE, VOTER, const
+from raftnow.raft.message import ACK, FOLLOWER, NOBODY, PROMISED, SUCCESS, VOTE, VOTER, const
 
 _BEATS = const(4)  # heartbeats from one ack of an idle voter to its next
 _FRESH_BEATS = const(3)  # heartbeats within which a majority should answer: as long as a lease

@@ -14,9 +14,12 @@ MicroPython has no `hmac`. The two padded key blocks are made once, and a tag ta
 
 from hashlib import sha256
 
-from cryptolib import aes
+from raftnow.raft.message import ANNOUNCE, DISCOVER, const
 
-from raft.message import ANNOUNCE, DISCOVER, const
+try:
+    from cryptolib import aes
+except ImportError:  # CPython
+    from raftnow._cryptolib import aes
 
 _HASH_BLOCK = const(64)
 _BLOCK = const(16)

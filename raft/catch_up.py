@@ -8,8 +8,8 @@ The entries are taken between elections, by a follower or pre-candidate: never w
 being counted.
 """
 
-from raft.message import ACK, CANDIDATE, CATCH_UP, LEADER, NOBODY, SNAPSHOT
-from raft.replication import fill, take_over
+from raftnow.raft.message import ACK, CANDIDATE, CATCH_UP, LEADER, NOBODY, SNAPSHOT
+from raftnow.raft.replication import fill, take_over
 
 
 def help_candidate(raft, dst, last_index, last_term):

@@ -18,8 +18,16 @@ Places and values are encoded in the same way. First comes one byte:
 from binascii import crc32
 from struct import pack, unpack_from
 
-from raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_A_NUMBER, OVERFLOW, const
-from raft.wire import COMMAND_MAX
+from raftnow.raft.message import (
+    BAD_COMMAND,
+    COMMITTED,
+    FULL,
+    MISMATCH,
+    NOT_A_NUMBER,
+    OVERFLOW,
+    const,
+)
+from raftnow.raft.wire import COMMAND_MAX
 
 SET = const(1)
 ADD = const(2)

@@ -8,8 +8,8 @@ entry, that of the frame. `length` is that of the data.
 
 from struct import pack_into, unpack_from
 
-from raft.membership import is_configuration
-from raft.message import CONFIGURATION, COUNTER_LIMIT, SHARED, const
+from raftnow.raft.membership import is_configuration
+from raftnow.raft.message import CONFIGURATION, COUNTER_LIMIT, SHARED, const
 
 _OTHER_TERM = const(0x80)
 _HEAD = const(2)

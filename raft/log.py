@@ -5,7 +5,7 @@ consistency check of the one behind it. Before the first entry, both are 0. Entr
 `durable_index` are on flash. `size` is the bytes of all data in the log.
 """
 
-from raft.message import COUNTER_LIMIT
+from raftnow.raft.message import COUNTER_LIMIT
 
 
 class Log:

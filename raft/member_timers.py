@@ -10,7 +10,7 @@ counted. Safety does not depend on any of this: it only decides when a change is
 
 from struct import pack, unpack_from
 
-from raft.message import COUNTER_LIMIT, EVERYONE, MEMBER_TIMERS, const
+from raftnow.raft.message import COUNTER_LIMIT, EVERYONE, MEMBER_TIMERS, const
 
 _SILENT = const(0)
 _CAUGHT_UP = const(1)

@@ -16,8 +16,8 @@ also of removed boards, and the chip that it was given to: a second board with t
 
 from struct import pack_into, unpack_from
 
-from raft import member_timers
-from raft.message import (
+from raftnow.raft import member_timers
+from raftnow.raft.message import (
     CONFIGURATION,
     COUNTER_LIMIT,
     FIRST_PC,

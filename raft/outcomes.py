@@ -1,6 +1,6 @@
 """The outcomes of a proposal (raft.message), in words for people."""
 
-from raft import message
+from raftnow.raft import message
 
 OUTCOME_TEXTS = {
     message.ACCEPTED: "taken, not committed yet",

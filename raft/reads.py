@@ -9,9 +9,9 @@ have told a client of an entry that this leader does not yet know to be committe
 rule 6). With a lease the leader need not wait: a majority has promised to elect nobody (rule 5).
 """
 
-from raft import acks
-from raft import message as codes
-from raft.message import const
+from raftnow.raft import acks
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
 
 CAPACITY = const(8)
 RESEND_MS = const(100)

@@ -26,7 +26,7 @@ the numbers in `shared`, which only firmware/ understands.
 
 from struct import pack, pack_into, unpack, unpack_from
 
-from raft.message import (
+from raftnow.raft.message import (
     BAD_COMMAND,
     COMMAND,
     COMMITTED,

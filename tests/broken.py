@@ -2,7 +2,7 @@
 
 import shutil
 
-from tools.build import FOLDERS, ROOT
+from raftnow.tools.build import FOLDERS, ROOT
 
 # The line in firmware/storage/journal.py that writes log entries to flash.
 ENTRIES_ARE_KEPT = "self._append(_ENTRIES, end - _HEAD)"

@@ -7,8 +7,6 @@ import signal
 
 import pytest
 
-import host_ui.client  # noqa: F401  it provides `cryptolib`, which board code needs
-
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts background jobs like this. The programs that tests start and interrupt would
     # ignore Ctrl-C, too.

@@ -12,9 +12,9 @@ import socket
 import threading
 import time
 
-from collector.relay import Collector
-from raft.auth import KeyRing, cluster_hash
-from raft.message import FOLLOWER, FORWARD
+from raftnow.collector.relay import Collector
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.message import FOLLOWER, FORWARD
 from tests.portable.testbed import Testbed
 
 KEY = b"a key of the tests, 32 bytes....."[:32]

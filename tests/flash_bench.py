@@ -27,15 +27,17 @@ PATIENCE = "BENCH_PATIENCE"  # seconds for a board to start
 
 def firmware(version):
     """The modules of our firmware, of which each version has one that is different."""
-    from tools import build
+    from raftnow.tools import build
 
     source = b"VERSION = %d" % version
-    return build.modules() | {"firmware/edition.py": build.compiled("firmware/edition.py", source)}
+    return build.modules() | {
+        "raftnow/firmware/edition.py": build.compiled("raftnow/firmware/edition.py", source)
+    }
 
 
 def small_image(official):
     """One with a short application: no chip would start it, and it is soon written."""
-    from tools.boards import partitions
+    from raftnow.tools.boards import partitions
 
     names = re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
     return official[: partitions.APPLICATION.address - 0x1000] + _application(names)
@@ -43,8 +45,8 @@ def small_image(official):
 
 def image_with(modules, official):
     """As tools.boards.firmware.firmware_image, and for such a small image."""
-    from tools.boards.firmware import firmware_image
-    from tools.boards.images import Image
+    from raftnow.tools.boards.firmware import firmware_image
+    from raftnow.tools.boards.images import Image
 
     start, application = official.application
     if len(application) > 0x100000:
@@ -97,7 +99,7 @@ class Bench:
     the official MicroPython. `is_broken`: no board starts with another one."""
 
     def __init__(self, boards, count, image, chip="esp32", is_broken=False):
-        from tools.boards import images
+        from raftnow.tools.boards import images
 
         self.boards = boards
         self._official = images.get(images.KINDS["ESP32"], image)
@@ -158,8 +160,8 @@ class Bench:
 
     def start(self, name):
         """Start what is in the flash of a board."""
-        from tools.boards import partitions
-        from tools.virtual.image import create_blank
+        from raftnow.tools.boards import partitions
+        from rigs.virtual.image import create_blank
 
         self.stop(name)
         loader = self.loaders[name].flash
@@ -197,8 +199,8 @@ class Bench:
 
 
 def main():
-    from tools.boards import chip, flash, images, ports, serial
-    from tools.cli import main as cli
+    from raftnow.tools.boards import chip, flash, images, ports, serial
+    from raftnow.tools.cli import main as cli
 
     there = json.loads(os.environ[PORTS])
     names = {url: name for _, url, name, _ in there}

@@ -8,8 +8,7 @@ import importlib
 import json
 import tempfile
 
-import host_ui.client  # noqa: F401  first: boards' code needs its `cryptolib`
-from raft.database import set_command
+from raftnow.raft.database import set_command
 from tests.portable.test_gateway import House
 
 VALUES = {"a b": 3, "lamp": "on", "ü/+#": "hello"}

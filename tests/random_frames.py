@@ -1,9 +1,9 @@
 """Authentic frames with random content, built from the tables in raft.wire."""
 
-from raft import wire
-from raft.auth import KeyRing
-from raft.message import COMMAND, NOOP, Message
-from raft.names import TYPE_NAMES
+from raftnow.raft import wire
+from raftnow.raft.auth import KeyRing
+from raftnow.raft.message import COMMAND, NOOP, Message
+from raftnow.raft.names import TYPE_NAMES
 
 
 class RandomFrames:

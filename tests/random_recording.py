@@ -2,11 +2,11 @@
 
 from dataclasses import replace
 
-from host_ui.client.client import HeardFrame
-from host_ui.model.recording import Note
-from raft.auth import KeyRing, cluster_hash
-from raft.database import Database, set_command
-from raft.message import (
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.model.recording import Note
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.database import Database, set_command
+from raftnow.raft.message import (
     ACK,
     APPEND,
     COMMAND,
@@ -20,10 +20,10 @@ from raft.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raft.wire import FRAME_MAX, Codec
+from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.tools.sim.rng import Rng
 from tests.portable.table import told
 from tests.random_frames import RandomFrames
-from tools.sim.rng import Rng
 
 CLUSTER = "test"
 KEY = bytes(range(32))

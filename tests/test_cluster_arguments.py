@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from firmware.cluster import Cluster
+from raftnow.firmware.cluster import Cluster
 from tests.portable.test_cluster import Boards
 from tests.portable.test_cluster_arguments import (
     ODD_VALUES,

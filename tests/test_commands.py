@@ -6,21 +6,22 @@ import re
 import socket
 import subprocess
 import sys
-import tomllib
 
 import pytest
+import typer
 from typer.testing import CliRunner
 
-from collector import protocol
-from host_ui.client import link
-from host_ui.client.cluster import Cluster
-from host_ui.model.recording import Note, Writer, header, pack
+from raftnow.collector import protocol
+from raftnow.host_ui.client import link
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.model.recording import Note, Writer, header, pack
+from raftnow.tools.boards import images
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli import common as commands
+from raftnow.tools.cli import database, faults, programs, view
+from raftnow.tools.cli import main as cli
 from tests.fake_cluster import FakeCluster
-from tools import cli as commands
-from tools.boards import images
-from tools.build import ROOT
-from tools.cli import database, faults, programs, view
-from tools.cli import main as cli
 
 
 @pytest.fixture
@@ -35,7 +36,7 @@ def garden(tmp_path, monkeypatch):
 def raftnow(*words):
     """Run a command; returns (exit code, output)."""
     done = CliRunner().invoke(cli.app, words)
-    if isinstance(done.exception, cli.ERRORS):
+    if isinstance(done.exception, UserError):
         return 1, done.output + str(done.exception)
     return done.exit_code, done.output
 
@@ -146,7 +147,7 @@ def test_a_file_with_an_old_code_page_takes_all_that_is_printed(tmp_path):
     """As on Windows before Python 3.15. It lacks the ✔."""
     record = tmp_path / "one.raftlog"
     Writer(record, [header(1, 1)]).close()
-    command = [sys.executable, "-m", "tools.cli.main", "judge", record]
+    command = [sys.executable, "-m", "raftnow", "judge", record]
     environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
     assert done.returncode == 0 and "0 frames were checked" in done.stdout, done.stderr
@@ -154,49 +155,52 @@ def test_a_file_with_an_old_code_page_takes_all_that_is_printed(tmp_path):
 
 def test_commands_print_only_with_the_safe_function():
     for path in (ROOT / "tools" / "cli").glob("*.py"):
-        assert not re.search(r"(?<![.\w])(print|echo)\(|\.write\(", path.read_text()), path.name
+        assert not re.search(
+            r"(?<![.\w])(print|echo)\(|(?<!formatter)\.write\(", path.read_text()
+        ), path.name
 
 
 @pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])
 def test_the_command_for_a_missing_package_only_installs_it(garden, monkeypatch, extra, package):
     for name in list(sys.modules):
-        ours = name in ("host_ui.web", "tools.boards.flash", "tools.boards.chip")
+        ours = name.endswith((".host_ui.web", ".tools.boards.flash", ".tools.boards.chip"))
         if ours or name.split(".")[0] == package:
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, package, None)
     monkeypatch.setattr(sys, "prefix", str(ROOT / "build" / "venv"))
     code, told = raftnow(extra)  # the command has the same name
     assert code == 1 and re.search(package + r"\S* is not installed", told)
-    command = ["make", "-n", "--no-print-directory", *re.search("'make (.+?)'", told)[1].split()]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-    assert done.stdout.split()[1:] == ["tools/bootstrap.py", extra]
+    assert "'make setup FOR=%s'" % extra in told
 
 
-# {target: the module that its command imports}, and the names of packages in import statements.
-IMPORTS = {"bench": "tools.bench.report", "rewrite": "tools.bench.report"}
-IMPORTS |= {"ram": "tools.bench.ram.measure", "pictures": "tools.bench.film"}
-IMPORTS |= {"web": "host_ui.web", "viewer": "host_ui.window.app"}
-IMPORTS |= {"flash": "tools.boards.flash", "mutants": "tools.sim.mutants.campaign"}
-NAMES = {"pyqt6": "PyQt6", "pillow": "PIL"}
-WITHOUT = """
-import importlib, sys
-sys.modules.update(dict.fromkeys(sys.argv[2].split()))
-import host_ui.client
-importlib.import_module(sys.argv[1])
-"""
+def test_help_lists_every_command_on_one_screen():
+    code, told = raftnow("--help")
+    assert code == 0 and len(told.splitlines()) <= 40 and max(map(len, told.splitlines())) <= 80
+    defined = {
+        name
+        for module in set(cli.MODULES.values())
+        for name in typer.main.get_group(sys.modules["raftnow.tools.cli." + module].group).commands
+    }
+    assert set(re.findall(r"^  (\w+) ", told, re.M)) == defined
 
 
-@pytest.mark.parametrize("target", IMPORTS)
-def test_a_target_installs_all_that_its_command_needs(target):
-    said = subprocess.run(["make", "-n", target], cwd=ROOT, capture_output=True, text=True)
-    has = re.search("bootstrap.py(.*)", said.stdout)[1].split()
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    extras = project["optional-dependencies"]
-    lacks = {name.lower() for extra in extras.keys() - has for name in extras[extra]}
-    lacks = " ".join(NAMES.get(name, name) for name in lacks)
-    command = [sys.executable, "-c", WITHOUT, IMPORTS[target], lacks]
+def test_a_misspelled_command_gets_a_suggestion():
+    code, told = raftnow("stauts")
+    assert code == 2 and "'status'" in told
+
+
+@pytest.mark.parametrize(
+    "words, unused",
+    [
+        (["--version"], r"raftnow\.(firmware|tools\.(boards|sim|demo))|cryptography|rich"),
+        (["set", "--cluster", "none", "a", "1"], r"raftnow\.tools\.sim|textual|PyQt6|esptool"),
+    ],
+)
+def test_a_command_imports_only_what_it_uses(words, unused):
+    command = [sys.executable, "-X", "importtime", "-m", "raftnow", *words]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-    assert not done.returncode, done.stderr
+    assert "raftnow.tools.cli.main" in done.stderr
+    assert re.findall(r"\| +(%s)\b" % unused, done.stderr) == []
 
 
 def test_without_a_screen_a_lesson_can_be_played_as_text(monkeypatch):

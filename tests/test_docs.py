@@ -1,6 +1,6 @@
 """The documents are right: generated tables, rules, links and commands."""
 
-import importlib
+import pkgutil
 import re
 import subprocess
 import sys
@@ -8,15 +8,14 @@ import tomllib
 
 import pytest
 
-from collector import protocol
-from host_ui.client.cluster import Cluster
-from raft import wire
-from raft.database import set_command
-from raft.message import COMMITTED
-from tests.test_layering import ROOMS
-from tools.bench import tables
-from tools.build import ROOT
-from tools.sim.world import World
+from raftnow.collector import protocol
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.raft import wire
+from raftnow.raft.database import set_command
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.world import World
+from rigs.docs import tables
 
 DOCUMENTS = [*ROOT.glob("*.md"), *sorted((ROOT / "docs").rglob("*.md"))]
 PROTOCOL = tables.PROTOCOL.read_text()
@@ -44,18 +43,14 @@ def test_there_are_rules():
 
 @pytest.mark.parametrize("function,test", RULES)
 def test_every_rule_names_a_function_and_a_test_that_exist(function, test):
-    module, _, rest = function.partition(".")
-    found = importlib.import_module(module)
-    for name in rest.split("."):
-        found = getattr(found, name, None) or importlib.import_module(found.__name__ + "." + name)
-    assert callable(found)
+    assert callable(pkgutil.resolve_name("raftnow." + function))
     assert "\ndef %s(" % test in TESTS, test
 
 
 def test_every_target_that_a_document_names_exists():
-    targets = set(re.findall(r"^([a-z]+):", (ROOT / "Makefile").read_text(), re.M))
+    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
     for document in DOCUMENTS:
-        named = set(re.findall(r"`make ([a-z]+)", document.read_text()))
+        named = set(re.findall(r"`make ([a-z-]+)", document.read_text()))
         assert named <= targets, (document.name, named - targets)
 
 
@@ -75,10 +70,12 @@ def test_a_new_cluster_file_takes_each_setting_that_a_document_names(tmp_path):
         assert cluster.node_config(1)[name] == tomllib.loads(line)[name]
 
 
-def test_contributing_lists_all_rooms_in_their_order():
+def test_contributing_lists_all_layers_in_their_order():
     rows = re.findall(r"^\| (`.*?) \|", (ROOT / "CONTRIBUTING.md").read_text(), re.M)
-    named = re.findall(r"`([^`]+)`", " ".join(rows))
-    assert [room.replace("/", ".") for room in named] == list(ROOMS)
+    named = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
+    linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
+    layers = linter["contracts"][0]["layers"]
+    assert named == [layer.removeprefix("raftnow.") for layer in reversed(layers)]
 
 
 def test_the_changelog_begins_with_this_version_and_its_protocols():
@@ -118,7 +115,7 @@ def test_a_write_calls_the_functions_that_the_document_lists():
     finally:
         sys.setprofile(None)
     way = iter(called)
-    assert [step for step in steps if step not in way] == []
+    assert [step for step in steps if "raftnow." + step not in way] == []
 
 
 def write(world, me, place, value):
@@ -146,7 +143,7 @@ def test_no_file_names_a_machine_or_a_package_host():
         if (
             path.suffix in (".png", ".gif", ".bin")
             or name == "tests/test_docs.py"
-            or not path.exists()
+            or not path.is_file()
         ):
             continue
         found = wrong.search(path.read_text())
@@ -154,7 +151,7 @@ def test_no_file_names_a_machine_or_a_package_host():
 
 
 def test_the_site_is_made_and_loads_nothing_from_elsewhere():
-    done = subprocess.run(["make", "docs", "PYTHON=true"], cwd=ROOT, capture_output=True, text=True)
+    done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     pages = list((ROOT / "build" / "site").rglob("*.html"))
     assert len(pages) > 20

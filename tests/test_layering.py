@@ -1,4 +1,4 @@
-"""Imports go one way: a room (CONTRIBUTING.md) imports only itself and the rooms above it."""
+"""What board code may import and write. `lint-imports` checks the layers (pyproject.toml)."""
 
 import ast
 import graphlib
@@ -8,90 +8,40 @@ import tokenize
 
 import pytest
 
-from tools.build import ROOT
+from raftnow.tools.build import FOLDERS, ROOT
 
-ROOMS = (
-    "raft",
-    "firmware",
-    "collector",
-    "host_ui.client",
-    "host_ui.model",
-    "host_ui.terminal",
-    "host_ui.watch",
-    "host_ui.page",
-    "host_ui.web",
-    "host_ui.window",
-    "tools.sim",
-    "tools.demo",
-    "tools.boards",
-    "tools.install",
-    "tools.virtual",
-    "tools.bench",
-    "tools.cli",
-)
-# These install and compile the others. Every room may import them, and they import no room.
-SETUP = {"tools.bootstrap", "tools.build"}
 # Modules of MicroPython that the core may use: none has a clock, a radio, files or random numbers.
-# CPython has them, too, except for `cryptolib`, which host_ui.client provides.
+# CPython has them, too, except for `cryptolib`, for which raftnow has a replacement.
 BUILT_INS = {"micropython", "struct", "hashlib", "cryptolib", "binascii", "array", "errno"}
 CHIP = {"asyncio", "esp32", "espnow", "gc", "json", "machine", "network", "os", "random", "select"}
 CHIP |= {"socket", "struct", "sys", "time", "binascii", "io", "vfs"} | BUILT_INS
-CHIP |= {"dht", "ds18x20", "neopixel", "onewire"}  # of programs
 CHIP |= {"builtins"}  # firmware.programs.patches changes how modules are imported
 CHIP |= {"collections", "typing"}  # only for type checkers; boards do not import them
 BOARD_FILES = [ROOT / "boot.py"] + sorted(
-    path for folder in ROOMS[:3] for path in (ROOT / folder).glob("**/*.py")
-)
-FILES = BOARD_FILES + sorted(
-    path
-    for folder in ("host_ui", "tools")
-    for path in (ROOT / folder).glob("**/*.py")
-    if path.parent != ROOT / "tools"  # SETUP
+    path for folder in FOLDERS for path in (ROOT / folder).glob("**/*.py")
 )
 
 
-def imports(text):
+def imports(text: str) -> set[str]:
+    """Return the dotted names that `text` imports, also inside functions."""
+    names = set()
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Import):
-            yield from (name.name for name in node.names)
+            names |= {alias.name for alias in node.names}
         elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, "absolute imports only"
-            yield from ("%s.%s" % (node.module, name.name) for name in node.names)
+            names |= {node.module, *("%s.%s" % (node.module, alias.name) for alias in node.names)}
+    return names
 
 
-def room_of(module):
-    """The number of its room in ROOMS; 0 for SETUP; None if the module is not ours."""
-    if any((module + ".").startswith(name + ".") for name in SETUP):
-        return 0
-    for place, room in enumerate(ROOMS):
-        if (module + ".").startswith(room + "."):
-            return place
-    return None
+def foreign_imports(text: str, allowed: set[str]) -> set[str]:
+    """Return the top-level modules that `text` imports, except for raftnow and `allowed`."""
+    return {name.partition(".")[0] for name in imports(text)} - allowed - {"raftnow"}
 
 
-def wrong_imports(module, text):
-    room = room_of(module)
-    wrong = set()
-    for name in imports(text):
-        place = room_of(name)
-        if (name + ".").startswith("tests."):
-            wrong.add(name)  # an installed raftnow does not have the tests
-        elif place is None:
-            # Boards have few modules, and the core may use only some of them.
-            allowed = {"raft": BUILT_INS, "firmware": CHIP, "collector": CHIP}.get(ROOMS[room])
-            if allowed and name.split(".")[0] not in allowed:
-                wrong.add(name)
-        elif place > room:
-            wrong.add(name)
-    return sorted(wrong)
-
-
-@pytest.mark.parametrize("path", FILES, ids=lambda path: str(path.relative_to(ROOT)))
-def test_imports_go_one_way(path):
-    module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-    if module in ("boot", "firmware.main"):
-        module = "collector"  # they start either a node or a collector
-    assert wrong_imports(module, path.read_text()) == []
+@pytest.mark.parametrize("path", BOARD_FILES, ids=lambda path: str(path.relative_to(ROOT)))
+def test_board_code_imports_only_what_a_board_has(path):
+    allowed = BUILT_INS if path.parent.name == "raft" else CHIP
+    assert foreign_imports(path.read_text(), allowed) == set()
 
 
 @pytest.mark.parametrize("path", BOARD_FILES, ids=lambda path: str(path.relative_to(ROOT)))
@@ -101,24 +51,16 @@ def test_no_board_file_knows_where_it_runs(path):
 
 
 def test_board_modules_have_no_import_cycle():
-    """Imports inside functions count too."""
-    paths = {".".join(path.relative_to(ROOT).with_suffix("").parts): path for path in BOARD_FILES}
     graph = {}
-    for module, path in paths.items():
-        names = set(imports(path.read_text()))
-        graph[module] = (names | {name.rpartition(".")[0] for name in names}) & set(paths)
+    for path in BOARD_FILES:
+        module = ".".join(("raftnow", *path.relative_to(ROOT).with_suffix("").parts))
+        graph[module] = imports(path.read_text())
     graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, with the cycle
 
 
-def test_the_check_can_fail():
-    assert wrong_imports("raft.core", "import time\nfrom firmware import radio") == [
-        "firmware.radio",
-        "time",
-    ]
-    assert wrong_imports("collector.relay", "from tools.sim.air import Air") == [
-        "tools.sim.air.Air"
-    ]
-    assert wrong_imports("tools.cli.main", "from tests import room") == ["tests.room"]
+def test_a_foreign_import_is_found():
+    text = "import time, struct\nfrom os.path import join\nfrom raftnow.raft import log"
+    assert foreign_imports(text, BUILT_INS) == {"time", "os"}
 
 
 def foreign_writes(text):

@@ -4,7 +4,8 @@ import subprocess
 
 import pytest
 
-from tools.build import ROOT, micropython, modules
+from raftnow.tools.build import ROOT, modules
+from rigs.interpreter import micropython
 
 MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py"))
 
@@ -30,10 +31,10 @@ def test_a_failure_is_noticed():
 
 
 REPLACE_A_COMMITTED_ENTRY = """
-from raft.core import Raft
-from raft.database import Database
-from raft.membership import Configuration
-from raft.settings import Settings
+from raftnow.raft.core import Raft
+from raftnow.raft.database import Database
+from raftnow.raft.membership import Configuration
+from raftnow.raft.settings import Settings
 
 raft = Raft(1, 1, Configuration(), Database(), Settings(), lambda n: 0)
 raft.commit(raft.append((1, 0, b"")))

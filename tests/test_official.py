@@ -9,9 +9,9 @@ import re
 
 import pytest
 
+from raftnow.tools.boards.firmware import BLANK
+from rigs.ram.interpreter import OfficialInterpreter, ProgramError, with_firmware
 from tests.test_micropython import MODULES, ROOT
-from tools.bench.ram.interpreter import OfficialInterpreter, ProgramError, with_firmware
-from tools.boards.firmware import BLANK
 
 WRAP_MS = 1 << 30
 LEAD_MS = 1000  # before the wrap
@@ -24,7 +24,8 @@ SLOW |= {"snapshot"}
 # These need files or sockets, which are missing there.
 FILES = {"gateway", "crashes", "own_machine"}
 
-STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]  # files of tools/ for these tests
+# The modules of the simulator that these tests import.
+STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]
 STAND_INS += ["sim/memory_flash.py", "sim/memory_store.py"]
 
 START = b"""\
@@ -39,8 +40,9 @@ __import__(sys.argv[0])
 def application():
     """The official application, with the firmware and its portable tests. For a chip, it would be
     too big."""
-    paths = [*(ROOT / "tests" / "portable").glob("*.py"), *(ROOT / "tools" / n for n in STAND_INS)]
+    paths = (ROOT / "tests" / "portable").glob("*.py")
     tests = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
+    tests |= {"raftnow/tools/" + name: (ROOT / "tools" / name).read_bytes() for name in STAND_INS}
     return with_firmware({**tests, "start.py": START})
 
 

@@ -10,10 +10,11 @@ import typer
 from typer.exceptions import TyperException
 from typer.testing import CliRunner
 
-from host_ui.client.link import Link
-from tools.build import ROOT
-from tools.cli import main as cli
-from tools.demo.demo import Demo
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli import main as cli
+from raftnow.tools.demo.demo import Demo
+from rigs import __main__ as rigs
 
 PAGES = ["README.md", "CONTRIBUTING.md"]
 PAGES += sorted("docs/" + path.name for path in ROOT.glob("docs/*.md"))
@@ -36,14 +37,16 @@ def check(words):
         done = subprocess.run(
             ["make", "-n", *words[1:]], cwd=ROOT, capture_output=True, text=True, check=True
         )
-        for said in re.findall(r"bin/(raftnow .*)", done.stdout.replace("\\\n", " ")):
+        for said in re.findall(r"bin/(?:python -m )?((?:raftnow|rigs) .*)", done.stdout):
             check(shlex.split(said))
-    elif words[0] == "raftnow":
-        command = typer.main.get_command(cli.app)
+    elif words[0] in ("raftnow", "rigs"):
+        command = typer.main.get_command(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words
         while words and hasattr(command, "commands"):
             name, *words = words
-            command = command.commands[name]
+            command = command.get_command(None, name)
+            if command is None:
+                raise KeyError(name)
         command.make_context(name, words)
 
 

@@ -11,19 +11,19 @@ import tracemalloc
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from raftnow.firmware.examples import lampplan
 
-from collector import protocol
-from firmware import config as config_file
-from firmware.config import Config, ConfigError
-from firmware.examples import lampplan
-from firmware.storage.journal import Journal
-from firmware.storage.store import JournalDamaged
-from host_ui.client.client import Client
-from host_ui.client.cluster import Cluster, ClusterError
-from raft import membership, wire
-from raft.auth import KeyRing, cluster_hash
-from raft.database import Database, add_command, delete_command, set_command
-from raft.message import (
+from raftnow.collector import protocol
+from raftnow.firmware import config as config_file
+from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.raft import membership, wire
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.database import Database, add_command, delete_command, set_command
+from raftnow.raft.message import (
     COMMAND,
     COMMITTED,
     FIRST_PC,
@@ -32,13 +32,13 @@ from raft.message import (
     VOTER,
     Message,
 )
-from raft.names import TYPE_NAMES
-from raft.outcomes import OUTCOME_TEXTS
-from raft.settings import Settings
+from raftnow.raft.names import TYPE_NAMES
+from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.settings import Settings
+from raftnow.tools.sim.memory_store import MemoryStore
+from raftnow.tools.sim.rng import Rng
 from tests.portable.testbed import KEY, Testbed
 from tests.random_frames import RandomFrames
-from tools.sim.memory_store import MemoryStore
-from tools.sim.rng import Rng
 
 CLUSTER = "demo"
 FRAMES = RandomFrames(Rng(0), cluster_hash(CLUSTER), KEY)

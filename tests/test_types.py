@@ -5,9 +5,9 @@ import subprocess
 import sys
 import tomllib
 
-from tests.test_micropython import ROOT
-from tools.bootstrap import STUBS
+from raftnow.tools.build import ROOT
 
+STUBS = ROOT / "build" / "stubs"
 WRONG = """\
 import espnow, esp32, machine, os, time
 time.monotonic()

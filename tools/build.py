@@ -2,14 +2,15 @@
 
 import functools
 import hashlib
-import importlib.util
 import pathlib
 import subprocess
-import sys
 import tempfile
 
 import platformdirs
 
+import raftnow
+
+# The folder that contains raft/, firmware/ and boot.py: a clone, or the installed package.
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 # The folder for recordings, images, and files of virtual boards. In a clone, `make clean` deletes
 # it.
@@ -33,22 +34,21 @@ def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
 def firmware_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
     """{path on the board: source file} of all code for boards."""
     root = pathlib.Path(root)
-    files = start_files(root)
+    files = start_files(root) | {"/raftnow/__init__.py": pathlib.Path(raftnow.__file__)}
     for folder in FOLDERS:
         for source in sorted((root / folder).rglob("*.py")):
-            if source.parent.name != "examples":
-                files["/" + source.relative_to(root).as_posix()] = source
+            files["/raftnow/" + source.relative_to(root).as_posix()] = source
     return files
 
 
 def modules(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
-    """{"raft/core.py": its bytecode as .mpy} of all code for boards, except start_files()."""
+    """{"raftnow/raft/core.py": its .mpy bytecode} of all code for boards, except start_files()."""
     sources = firmware_files(root)
     found = {
         path[1:]: compiled(path[1:], sources[path].read_bytes())
         for path in sorted(sources.keys() - start_files(root).keys())  # always the same order
     }
-    name = "firmware/source_hashes.py"
+    name = "raftnow/firmware/source_hashes.py"
     return found | {name: compiled(name, b"HASHES = %r" % b"".join(source_hashes(root).values()))}
 
 
@@ -74,16 +74,3 @@ def compiled(name: str, source: bytes, level: str = _LEVEL) -> bytes:
         if done.returncode:
             raise ValueError(done.stderr.strip().replace(str(path), name))
         return out.read_bytes()
-
-
-def micropython(*arguments, modules="") -> list[str]:
-    """The command that runs MicroPython with these arguments. `modules`: a file that it gets
-    outside its heap (tools/interpreter.py). Raises ImportError if MicroPython is not installed."""
-    wheel = importlib.util.find_spec("micropython_run")
-    if wheel is None:
-        raise ImportError(
-            "MicroPython for this computer is missing: install raftnow with its extra 'virtual'"
-            " (only for Linux x86-64 and macOS arm64)"
-        )
-    start = [sys.executable, "-I", "-S", str(ROOT / "tools" / "interpreter.py")]
-    return [*start, str(pathlib.Path(wheel.origin).parent), str(modules), *map(str, arguments)]

@@ -5,7 +5,7 @@ A PC polls for one of the two. The answer is a u32 for each number, in the order
 
 from struct import pack_into, unpack_from
 
-from raft.wire import DROP_REASONS
+from raftnow.raft.wire import DROP_REASONS
 
 # Authentic frames that the board ignored. "late": proposals that it left unread, as frames came
 # faster than it could read them.

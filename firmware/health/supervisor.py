@@ -14,10 +14,10 @@ import time
 import machine
 import micropython
 
-from firmware.clock import Clock
-from firmware.health import crashes
-from firmware.health.housekeeping import Watchdog
-from firmware.storage import nvs
+from raftnow.firmware.clock import Clock
+from raftnow.firmware.health import crashes
+from raftnow.firmware.health.housekeeping import Watchdog
+from raftnow.firmware.storage import nvs
 
 _CONFIG = "config.json"
 _BUTTON = "button"  # this setting is a GPIO, -1 if there is no button
@@ -64,7 +64,7 @@ def run(start):
         patch = _get_crashes().get(nvs.PATCH)
         if patch > 0:
             start_watchdog(10)  # the patch may block the board
-            from firmware.programs import patches
+            from raftnow.firmware.programs import patches
 
             _get_crashes().set(nvs.PATCH, patches.install(patch))
         run, why = start()

@@ -13,11 +13,11 @@ The broker keeps a change until it is committed: if this board dies before, the 
 
 import json
 
-from firmware.home.mqtt import OBEY, SEE, WANTED_MAX, Client
-from raft import message as codes
-from raft.database import set_command
-from raft.message import const
-from raft.outcomes import OUTCOME_TEXTS
+from raftnow.firmware.home.mqtt import OBEY, SEE, WANTED_MAX, Client
+from raftnow.raft import message as codes
+from raftnow.raft.database import set_command
+from raftnow.raft.message import const
+from raftnow.raft.outcomes import OUTCOME_TEXTS
 
 _GONE_S = const(10)  # if no board serves by then, the broker says "offline", and forgets changes
 _LATE_MS = const(10_000)  # a change that is not made by then is dropped: later, it would surprise

@@ -14,11 +14,11 @@ name itself, unless it is alone. If the router is on another channel, the cluste
 
 from struct import pack, unpack
 
-from firmware.config_values import ConfigError, text, whole
-from raft import message as codes
-from raft.core import Busy
-from raft.database import check_place
-from raft.message import const
+from raftnow.firmware.config_values import ConfigError, text, whole
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.database import check_place
+from raftnow.raft.message import const
 
 # What a board reports, each with another number.
 SERVES = const(0)  # for how many seconds, 48 days at most
@@ -294,8 +294,8 @@ class Gateway:
 
     def _serve_broker(self):
         """Connect to the broker, and stay until the connection ends."""
-        from firmware.home.entities import Home
-        from firmware.home.mqtt import Refused
+        from raftnow.firmware.home.entities import Home
+        from raftnow.firmware.home.mqtt import Refused
 
         driver = self._driver
         stream = None

@@ -9,7 +9,7 @@ import socket
 from errno import EAGAIN, EINPROGRESS
 from struct import pack, unpack_from
 
-from raft.message import const
+from raftnow.raft.message import const
 
 _READ = const(512)
 _PORTION = const(1400)  # bytes

@@ -39,6 +39,6 @@ class Router:
 
     def connect(self, host, port):
         """A Stream to the broker."""
-        from firmware.home.mqtt import Stream  # only the board that serves loads it
+        from raftnow.firmware.home.mqtt import Stream  # only the board that serves loads it
 
         return Stream(host, port)

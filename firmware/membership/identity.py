@@ -9,7 +9,7 @@ from binascii import crc32
 
 import network
 
-from firmware.storage.nvs import Numbers
+from raftnow.firmware.storage.nvs import Numbers
 
 _JOINED = "joined"
 _CHANNEL = "channel"

@@ -15,10 +15,10 @@ Recorded frames do not get here (firmware.membership.peers). So a recorded HELLO
 new board nor makes the leader admit a board.
 """
 
-from raft import message as codes
-from raft.member_timers import is_silent_for
-from raft.membership import NotNow, change
-from raft.message import const
+from raftnow.raft import message as codes
+from raftnow.raft.member_timers import is_silent_for
+from raftnow.raft.membership import NotNow, change
+from raftnow.raft.message import const
 
 _FIRST_MS = const(100)
 _LAST_MS = const(1600)

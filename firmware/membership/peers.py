@@ -29,8 +29,8 @@ it is only a question. Then epoch 0 stands for any epoch.
 
 from struct import pack, unpack_from
 
-from raft import message as codes
-from raft.message import const
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
 
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)

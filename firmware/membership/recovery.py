@@ -9,12 +9,12 @@ listens for later generations of its cluster. It gives up its own data and joins
 as it has proof that this one has a leader (docs/decisions/17-generations.md).
 """
 
-from firmware.membership.peers import Peers
-from raft import message as codes
-from raft.auth import cluster_hash, title
-from raft.membership import Configuration
-from raft.message import const
-from raft.wire import EPOCH_MS, FRAME_MAX, Codec
+from raftnow.firmware.membership.peers import Peers
+from raftnow.raft import message as codes
+from raftnow.raft.auth import cluster_hash, title
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import const
+from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 
 _LATE_MS = const(300)
 _HOLD_MS = const(1000)  # time for ten questions and answers

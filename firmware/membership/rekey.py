@@ -7,7 +7,7 @@ same. The key itself is never sent by radio.
 
 from binascii import crc32
 
-from raft.auth import KeyRing
+from raftnow.raft.auth import KeyRing
 
 _KEY_NUMBERS = 16
 _MARK = "key"

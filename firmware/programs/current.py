@@ -14,11 +14,11 @@ A PC orders that for one board after another.
 
 from struct import pack
 
-from firmware.storage import nvs
-from raft import message as codes
-from raft.core import Busy
-from raft.message import const
-from raft.wire import FREE_IN_STATUS
+from raftnow.firmware.storage import nvs
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import const
+from raftnow.raft.wire import FREE_IN_STATUS
 
 # Numbers of four programs: the one that runs here, the one that the cluster runs, the one before,
 # the one that arrives. Then seconds since the change; free KB if they are too few, else 0; how many
@@ -46,7 +46,7 @@ class Programs:
         self._deployment = None  # made when it is first needed
         self.runs = numbers.get(nvs.PROGRAM)
         if self.runs:
-            from firmware.programs import program_files
+            from raftnow.firmware.programs import program_files
 
             if not program_files.is_whole(files, self.runs):
                 self.runs = 0
@@ -96,7 +96,7 @@ class Programs:
     def deployment(self):
         """The firmware.programs.deploy.Deployment of this board."""
         if self._deployment is None:
-            from firmware.programs.deploy import Deployment
+            from raftnow.firmware.programs.deploy import Deployment
 
             self._deployment = Deployment(self._driver, self.files)
         return self._deployment
@@ -197,7 +197,7 @@ class Programs:
 
     def restart(self, number):
         """Restart this board with patch `number`, unless it runs with that already."""
-        from firmware.programs import patches
+        from raftnow.firmware.programs import patches
 
         if patches.installed != number:
             self._restart_with = number

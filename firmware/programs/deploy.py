@@ -13,9 +13,9 @@ A board accepts only pieces of the program that it wants. Only a PC can make it 
 This module is loaded when it is first needed.
 """
 
-from firmware.programs import program_files
-from raft import message as codes
-from raft.message import const
+from raftnow.firmware.programs import program_files
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
 
 SPARE_KB = 8  # stay free on the flash, for the crash log
 _ALL_MISSING = b"\xff" * 32

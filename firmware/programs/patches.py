@@ -1,16 +1,19 @@
 """Patches to the firmware: changed modules that arrive by radio and replace those in the image.
 
 A patch arrives and is saved like a program (firmware.programs.program_files). Its first name is
-that of the firmware that it is for. The others are modules, like "raft/log".
+that of the firmware that it is for. The others are modules, by their path inside the package, like
+"raft/log".
 """
 
 import builtins
 import sys
 from hashlib import sha256
 
-from firmware.programs import program_files
-from firmware.source_hashes import HASHES
-from firmware.storage.files import Files
+from raftnow.firmware.programs import program_files
+from raftnow.firmware.source_hashes import HASHES
+from raftnow.firmware.storage.files import Files
+
+_PACKAGE = "raftnow."
 
 installed = 0  # the number of the patch that this board runs with
 
@@ -36,8 +39,8 @@ def install(number):
     usual_import = builtins.__import__
 
     def import_patched(name, *others):
-        path = name.replace(".", "/")
-        if path in names and name not in sys.modules:
+        path = name[len(_PACKAGE) :].replace(".", "/")
+        if name.startswith(_PACKAGE) and path in names and name not in sys.modules:
             package, _, module = name.rpartition(".")
             sys.modules[name] = usual_import(path)
             usual_import(package)
@@ -47,7 +50,7 @@ def install(number):
     # Patched modules may import each other, and modules in the image may import them.
     builtins.__import__ = import_patched
     for name in names[1:]:
-        import_patched(name.replace("/", "."))
+        import_patched(_PACKAGE + name.replace("/", "."))
     builtins.__import__ = usual_import
     program_files.unmount()
     installed = number

@@ -17,9 +17,9 @@ import io
 import sys
 from hashlib import sha256
 
-from firmware.storage.files import FULL
-from raft.message import COUNTER_LIMIT, PIECE, const
-from raft.wire import BODY_SIZES, FRAME_MAX, HEADER_SIZE, TAG_SIZE
+from raftnow.firmware.storage.files import FULL
+from raftnow.raft.message import COUNTER_LIMIT, PIECE, const
+from raftnow.raft.wire import BODY_SIZES, FRAME_MAX, HEADER_SIZE, TAG_SIZE
 
 FREE_IN_PIECE = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[PIECE]
 PIECES_MAX = const(254)

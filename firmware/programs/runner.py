@@ -15,12 +15,12 @@ import time
 
 import machine
 
-from firmware.cluster import Cluster
-from firmware.health import supervisor
-from firmware.programs import stopper
-from firmware.storage import nvs
-from firmware.storage.files import FULL
-from raft.message import const
+from raftnow.firmware.cluster import Cluster
+from raftnow.firmware.health import supervisor
+from raftnow.firmware.programs import stopper
+from raftnow.firmware.storage import nvs
+from raftnow.firmware.storage.files import FULL
+from raftnow.raft.message import const
 
 _AGAIN_MS = const(1000)  # pause before a restart of the program; it doubles with each failure
 _AGAIN_MAX_MS = const(60000)
@@ -29,7 +29,7 @@ _SLOW_MS = const(100)  # two heartbeats: if the program runs longer without `awa
 _WARN_MS = const(10000)  # between two warnings
 _LAST_TURNS = const(3)  # of a program that ends, as a task may wait for the end of another one
 _LEFT_OUT = b"raftnow: "  # in RTC memory: the reason to start once without the program follows
-_OURS = ("asyncio", "collector", "firmware", "raft")  # modules that stay loaded
+_OURS = ("asyncio", "raftnow")  # modules that stay loaded
 _ADVICE = {
     stopper.BLOCKED: "use await asyncio.sleep",
     stopper.GREEDY: "it can have 40 KB",
@@ -69,7 +69,7 @@ class Runner:
         the node. `is_start`: the board has just started."""
         why = None
         if self._number:
-            from firmware.programs import program_files
+            from raftnow.firmware.programs import program_files
 
             try:
                 self._names = program_files.mount(self._programs.files, self._number)
@@ -77,7 +77,7 @@ class Runner:
                 why = "the new program cannot be read: %r" % error
         self._programs.started(self._names[0])
         if not is_start:
-            from firmware.health.crashes import Crashes
+            from raftnow.firmware.health.crashes import Crashes
 
             Crashes(nvs.Numbers()).forget()  # crashes with the program before do not count
         elif not why:

@@ -12,7 +12,7 @@ import time
 import esp32
 import machine
 
-from raft.message import const
+from raftnow.raft.message import const
 
 BLOCKED = "blocked this board for a second"
 GREEDY = "took the memory that Wi-Fi needs"

@@ -3,7 +3,7 @@
 Only fresh frames of the own cluster count. So nobody without the key can silence the cluster.
 """
 
-from raft.message import const
+from raftnow.raft.message import const
 
 RATES = FAST, FAR, FARTHEST = "fast", "far", "farthest"  # a slower rate reaches farther
 _TIMES = ((30, 6000), (192, 1000), (768, 250))  # by rate: us before a frame's first byte, kbit/s

@@ -20,11 +20,11 @@ DISCOVER and ANNOUNCE have a key of their own, which collectors have too (raft.a
 nobody for other frames, and there is a separate `Peers` for them.
 """
 
-from firmware.config import CHANNELS
-from firmware.membership.peers import Peers, echo
-from raft import message as codes
-from raft.core import Busy
-from raft.message import const
+from raftnow.firmware.config import CHANNELS
+from raftnow.firmware.membership.peers import Peers, echo
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import const
 
 _MOVE_MS = const(500)  # from knowing the new channel to going there: by then, all boards know it
 _LOST_MS = const(2000)  # without a leader

@@ -26,8 +26,8 @@ import espnow
 import machine
 import network
 
-from firmware.radio.airtime import FAR, FARTHEST, FAST, RATES
-from raft.message import const
+from raftnow.firmware.radio.airtime import FAR, FARTHEST, FAST, RATES
+from raftnow.raft.message import const
 
 BROADCAST = b"\xff\xff\xff\xff\xff\xff"
 RXBUF_BYTES = const(4096)  # 15 full frames or 50 acks: enough while a sector is erased

@@ -5,7 +5,7 @@ For each sender: id u8, RSSI i8 (dBm, smoothed), frames heard u16, frames missed
 
 from struct import pack_into, unpack_from
 
-from raft.message import ANNOUNCE, DISCOVER, const
+from raftnow.raft.message import ANNOUNCE, DISCOVER, const
 
 _SIZE = const(6)
 _MAX = const(24)  # as many as fit into one Status

@@ -7,7 +7,7 @@ time that it needs a block, and uses that at once, before the running program ca
 
 import os
 
-from raft.message import const
+from raftnow.raft.message import const
 
 FULL = const(28)  # the errno of a full flash, for which MicroPython has no name
 _RESERVE = "reserve."

@@ -20,9 +20,9 @@ docs/inside.md has a drawing.
 from binascii import crc32
 from struct import pack_into, unpack_from
 
-from firmware.storage.store import RECORD_MAX, JournalDamaged
-from raft.message import COUNTER_LIMIT, NOBODY, SHARED, const
-from raft.snapshot import Snapshot
+from raftnow.firmware.storage.store import RECORD_MAX, JournalDamaged
+from raftnow.raft.message import COUNTER_LIMIT, NOBODY, SHARED, const
+from raftnow.raft.snapshot import Snapshot
 
 _HEAD = const(9)
 _FOOT = const(4)

@@ -21,8 +21,8 @@ from array import array
 from binascii import crc32
 from struct import pack_into, unpack_from
 
-from firmware.storage.store import JournalDamaged, Store, is_marked
-from raft.message import const
+from raftnow.firmware.storage.store import JournalDamaged, Store, is_marked
+from raftnow.raft.message import const
 
 SECTOR = const(4096)
 _SECTORS_MIN = const(8)

@@ -5,8 +5,8 @@ mean is up to the journal. Boards have a `firmware.storage.ringstore.RingStore`:
 what a store does.
 """
 
-from raft.message import const
-from raft.wire import COMMAND_MAX
+from raftnow.raft.message import const
+from raftnow.raft.wire import COMMAND_MAX
 
 RECORD_MAX = COMMAND_MAX + 32 + 13  # bytes: head, payload, checksum
 _ENDURANCE = const(100_000)  # erases that a sector of NOR flash survives (data sheets)

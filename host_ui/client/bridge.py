@@ -11,8 +11,8 @@ import time
 
 import serial
 
-from collector.protocol import DATAGRAM_MAX
-from collector.serial import END, unwrap, wrap
+from raftnow.collector.protocol import DATAGRAM_MAX
+from raftnow.collector.serial import END, unwrap, wrap
 
 BAUD = 115200
 _WAIT_S = 0.005  # for a datagram, before we look again what the board says

@@ -17,18 +17,18 @@ reads.py      reads from boards, and chooses which one to poll next
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from collector import protocol
-from firmware import faults
-from firmware.programs.program_files import FREE_IN_PIECE
-from host_ui.client.commands import Commands
-from host_ui.client.database import CHANGES, Place, Value, command_text
-from host_ui.client.faults import FAULT_TEXTS
-from host_ui.client.handshake import Handshake
-from host_ui.client.reads import HEARD_LATELY_MS, Reads
-from host_ui.client.requests import Command, Reading, check_board
-from host_ui.client.subscription import Subscription
-from raft.auth import KeyRing, cluster_hash
-from raft.message import (
+from raftnow.collector import protocol
+from raftnow.firmware import faults
+from raftnow.firmware.programs.program_files import FREE_IN_PIECE
+from raftnow.host_ui.client.commands import Commands
+from raftnow.host_ui.client.database import CHANGES, Place, Value, command_text
+from raftnow.host_ui.client.faults import FAULT_TEXTS
+from raftnow.host_ui.client.handshake import Handshake
+from raftnow.host_ui.client.reads import HEARD_LATELY_MS, Reads
+from raftnow.host_ui.client.requests import Command, Reading, check_board
+from raftnow.host_ui.client.subscription import Subscription
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.message import (
     ACK,
     ANNOUNCE,
     APPEND,
@@ -46,8 +46,8 @@ from raft.message import (
     STATUS,
     Message,
 )
-from raft.names import DATABASE, LAST_PC, ORDER_TEXTS
-from raft.wire import EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
+from raftnow.raft.names import DATABASE, LAST_PC, ORDER_TEXTS
+from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
 
 COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000

@@ -11,20 +11,21 @@ from hashlib import sha256
 
 import tomlkit
 
-from collector.protocol import PORT
-from firmware.collector_config import LINKS
-from firmware.config import ROLES, Config, ConfigError
-from firmware.radio.airtime import FAST
-from host_ui.client.files import open_private, read_text
-from raft.auth import KeyRing, title
-from raft.settings import Settings
+from raftnow.collector.protocol import PORT
+from raftnow.firmware.collector_config import LINKS
+from raftnow.firmware.config import ROLES, Config, ConfigError
+from raftnow.firmware.radio.airtime import FAST
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.files import open_private, read_text
+from raftnow.raft.auth import KeyRing, title
+from raftnow.raft.settings import Settings
 
 PATH = pathlib.Path("cluster.toml")
 _DOTS_MAX = 500  # in a line: tomllib needs minutes for thousands
 BYTES_MAX = 100_000  # of the file: three times what 223 boards take
 
 
-class ClusterError(Exception):
+class ClusterError(UserError):
     """The cluster file cannot be used; the text says what to do."""
 
 

@@ -3,9 +3,9 @@
 import json
 import re
 
-from firmware.home.entities import typed
-from host_ui.client.printing import printable
-from raft.database import (
+from raftnow.firmware.home.entities import typed
+from raftnow.host_ui.client.printing import printable
+from raftnow.raft.database import (
     ADD,
     CAS,
     Database,
@@ -15,8 +15,8 @@ from raft.database import (
     parse,
     set_command,
 )
-from raft.message import COMMAND, CONFIGURATION, NOOP, OPEN_SESSION, SESSION_COMMAND, SHARED
-from raft.sessions import commands_offset
+from raftnow.raft.message import COMMAND, CONFIGURATION, NOOP, OPEN_SESSION, SESSION_COMMAND, SHARED
+from raftnow.raft.sessions import commands_offset
 
 Place = int | str  # its number or name
 Value = int | str | None  # None: nothing is there

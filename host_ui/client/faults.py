@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 
-from firmware.faults import (
+from raftnow.firmware.faults import (
     DEAFEN,
     HEAL,
     LASTS_MAX_S,
@@ -25,7 +25,7 @@ from firmware.faults import (
     STEP_DOWN,
     TIME_OUT,
 )
-from raft.message import FIRST_PC, ORDER_PROMOTE, ORDER_REMOVE, ORDER_TRANSFER
+from raftnow.raft.message import FIRST_PC, ORDER_PROMOTE, ORDER_REMOVE, ORDER_TRANSFER
 
 LASTS_S = 60
 PAUSE_MS = 2000

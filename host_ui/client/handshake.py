@@ -4,9 +4,9 @@
 from collections.abc import Callable
 from random import Random
 
-from firmware.membership.peers import Peers
-from raft.message import EVERYONE, HELLO, Message
-from raft.wire import Codec
+from raftnow.firmware.membership.peers import Peers
+from raftnow.raft.message import EVERYONE, HELLO, Message
+from raftnow.raft.wire import Codec
 
 
 class Handshake:

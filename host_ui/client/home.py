@@ -2,8 +2,16 @@
 
 from datetime import timedelta
 
-from firmware.home.gateway import FAILED, FAR_CHANNEL, NO_BROKER, NO_ROUTER, REFUSED, SERVES, TRIES
-from host_ui.client.cluster import Cluster
+from raftnow.firmware.home.gateway import (
+    FAILED,
+    FAR_CHANNEL,
+    NO_BROKER,
+    NO_ROUTER,
+    REFUSED,
+    SERVES,
+    TRIES,
+)
+from raftnow.host_ui.client.cluster import Cluster
 
 _PASSWORD = (15, 202, 204)  # MicroPython's codes for a wrong password of the Wi-Fi
 _AWAY = (0, 200, 201)  # MicroPython's codes for a router that is not there

@@ -12,14 +12,15 @@ import select
 import socket
 import time
 
-from collector import protocol
-from host_ui.client.client import COLLECTOR_SILENT_MS, Client
-from host_ui.client.cluster import Cluster, ClusterError
-from host_ui.client.database import CHANGES
-from host_ui.client.reads import HEARD_LATELY_MS
-from host_ui.client.requests import DONE, REFUSED, UNSURE
-from host_ui.client.simulated import Clock
-from raft.message import (
+from raftnow.collector import protocol
+from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
+from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.host_ui.client.database import CHANGES
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.reads import HEARD_LATELY_MS
+from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE
+from raftnow.host_ui.client.simulated import Clock
+from raftnow.raft.message import (
     LINEARIZABLE,
     MEMBERS,
     ORDER_MOVE,
@@ -28,7 +29,7 @@ from raft.message import (
     ORDER_TRANSFER,
     REMOVED,
 )
-from raft.names import DATABASE
+from raftnow.raft.names import DATABASE
 
 RECEIVE_MAX = 65535
 DATAGRAMS_A_PUMP = 2000  # so that a flood of frames does not block the caller
@@ -47,7 +48,7 @@ BOARDS_SPEAK_MS = 1500  # every board in range is heard within this time
 _CLOCKS = ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
 
 
-class LinkError(RuntimeError):
+class LinkError(UserError):
     """The cluster cannot be reached; the text says what to check."""
 
 

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from struct import calcsize, unpack_from
 from typing import TYPE_CHECKING
 
-from firmware.programs.current import HEAD
-from firmware.programs.deploy import SPARE_KB
-from firmware.programs.program_files import FREE_IN_PIECE, pieces_of
-from firmware.radio.airtime import FAR, airtime_us
-from host_ui.client.requests import Reading
-from raft.message import PROGRAM, STALE
+from raftnow.firmware.programs.current import HEAD
+from raftnow.firmware.programs.deploy import SPARE_KB
+from raftnow.firmware.programs.program_files import FREE_IN_PIECE, pieces_of
+from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.host_ui.client.requests import Reading
+from raftnow.raft.message import PROGRAM, STALE
 
 if TYPE_CHECKING:
-    from host_ui.client.client import Client
+    from raftnow.host_ui.client.client import Client
 
 AIRTIME_SHARE = 0.1
 ASK_EVERY = 4  # pieces, before one board is asked how much it has

@@ -7,15 +7,15 @@ each of the others has its turn.
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from firmware.health import counts
-from firmware.home.gateway import read_status
-from firmware.radio import neighbours
-from firmware.radio.airtime import FAR, airtime_us
-from host_ui.client.database import contents, database_of
-from host_ui.client.programs import Running
-from host_ui.client.requests import DONE, REFUSED, Reading, check_board
-from raft.membership import decode
-from raft.message import (
+from raftnow.firmware.health import counts
+from raftnow.firmware.home.gateway import read_status
+from raftnow.firmware.radio import neighbours
+from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.host_ui.client.database import contents, database_of
+from raftnow.host_ui.client.programs import Running
+from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_board
+from raftnow.raft.membership import decode
+from raftnow.raft.message import (
     COUNTS,
     FIRMWARE,
     HOME,
@@ -27,9 +27,9 @@ from raft.message import (
     WEAR,
     Message,
 )
-from raft.names import DATABASE
-from raft.outcomes import OUTCOME_TEXTS
-from raft.wire import FRAME_MAX
+from raftnow.raft.names import DATABASE
+from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
 PIECE_MS = 150  # a board that was asked for the next piece of its database has answered by then

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, field
 
-from raft.message import FIRST_PC, LINEARIZABLE, NO_LEADER, NOT_NOW
-from raft.names import DATABASE, ORDER_TEXTS
+from raftnow.raft.message import FIRST_PC, LINEARIZABLE, NO_LEADER, NOT_NOW
+from raftnow.raft.names import DATABASE, ORDER_TEXTS
 
 SENT = "sent"
 IN_LOG = "accepted"

@@ -14,12 +14,12 @@ import json
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from collector import protocol
-from host_ui.client.faults import FaultError
-from raft.wire import TAG_SIZE
+from raftnow.collector import protocol
+from raftnow.host_ui.client.faults import FaultError
+from raftnow.raft.wire import TAG_SIZE
 
 if TYPE_CHECKING:
-    from host_ui.client.link import Link
+    from raftnow.host_ui.client.link import Link
 
 ACT = 101
 STATE = 102

@@ -1,8 +1,8 @@
 """Keeps this PC subscribed to a collector, which sends it all frames (collector.protocol)."""
 
-from collector import protocol
-from host_ui.client import simulated
-from raft.auth import KeyRing
+from raftnow.collector import protocol
+from raftnow.host_ui.client import simulated
+from raftnow.raft.auth import KeyRing
 
 EVERY_MS = 1000
 FIRST_EVERY_MS = 50  # until the collector answers: it may have just started

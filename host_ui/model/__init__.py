@@ -1,0 +1,1 @@
+"""What a host knows about a cluster, independent of any user interface."""

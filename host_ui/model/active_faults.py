@@ -1,9 +1,9 @@
 """The faults that go on at a moment, from the notes in the history. No Qt."""
 
-from host_ui.client.faults import LASTING, Fault, FaultError, parse
-from host_ui.model.events import NOTE
-from host_ui.model.model import Model
-from host_ui.model.recording import FAULT
+from raftnow.host_ui.client.faults import LASTING, Fault, FaultError, parse
+from raftnow.host_ui.model.events import NOTE
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.recording import FAULT
 
 
 def active_faults(model: Model, now_ms: float) -> dict[Fault, int]:

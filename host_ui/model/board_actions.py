@@ -4,12 +4,12 @@ From a click to a simulated board: `BoardActions.do`, `FaultInjector.do` (host_u
 `SimulatedBoards.kill` (host_ui.client.simulated), a datagram, `SimulatedCollector` (tools/demo).
 """
 
-from host_ui.client.client import Client
-from host_ui.client.faults import Fault, FaultInjector
-from host_ui.client.requests import DONE, UNSURE, Command
-from host_ui.model.active_faults import active_faults
-from host_ui.model.recording import FAULT
-from host_ui.model.timeline import Live
+from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.faults import Fault, FaultInjector
+from raftnow.host_ui.client.requests import DONE, UNSURE, Command
+from raftnow.host_ui.model.active_faults import active_faults
+from raftnow.host_ui.model.recording import FAULT
+from raftnow.host_ui.model.timeline import Live
 
 
 class BoardActions:

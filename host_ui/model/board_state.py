@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass, field
 
-from host_ui.client.database import Place, Value
-from host_ui.model.logs import Log
-from raft.message import FOLLOWER, LEADER
-from raft.names import ROLE_NAMES
+from raftnow.host_ui.client.database import Place, Value
+from raftnow.host_ui.model.logs import Log
+from raftnow.raft.message import FOLLOWER, LEADER
+from raftnow.raft.names import ROLE_NAMES
 
 # {BoardState.role_name: its sign in tables}
 ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "follower": "●"}

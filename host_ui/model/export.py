@@ -5,10 +5,10 @@ import datetime
 import io
 from collections.abc import Iterator
 
-from host_ui.client.printing import printable
-from host_ui.model import frames
-from host_ui.model.recording import Note, Recording
-from host_ui.model.timeline import History
+from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.model import frames
+from raftnow.host_ui.model.recording import Note, Recording
+from raftnow.host_ui.model.timeline import History
 
 COLUMNS = ["utc", "seconds", *frames.NAMES, "note"]
 _EPOCH = datetime.datetime(1970, 1, 1)

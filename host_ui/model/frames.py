@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Iterator
 
-from host_ui.client.client import HeardFrame
-from host_ui.client.database import entry_text
-from host_ui.model.filter import Filter
-from host_ui.model.recording import Note
-from host_ui.model.timeline import History
-from raft.message import (
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.database import entry_text
+from raftnow.host_ui.model.filter import Filter
+from raftnow.host_ui.model.recording import Note
+from raftnow.host_ui.model.timeline import History
+from raftnow.raft.message import (
     ACK,
     APPEND,
     CATCH_UP,
@@ -26,9 +26,9 @@ from raft.message import (
     VOTE_REQUEST,
     Message,
 )
-from raft.names import ROLE_NAMES, TYPE_NAMES
-from raft.outcomes import OUTCOME_TEXTS
-from raft.wire import FIELDS, HEADER_FIELDS, WITH_BYTES, WITH_ENTRIES
+from raftnow.raft.names import ROLE_NAMES, TYPE_NAMES
+from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.wire import FIELDS, HEADER_FIELDS, WITH_BYTES, WITH_ENTRIES
 
 _HEADER = [name for name, _, _ in HEADER_FIELDS[3:]]
 _BODIES = dict.fromkeys(field[0] for fields in FIELDS.values() for field in fields)

@@ -1,8 +1,8 @@
 """The lessons: recorded stories of the simulator with a question (docs/teaching.md). No Qt."""
 
-from host_ui.model.events import NOTE
-from host_ui.model.player import Player
-from host_ui.model.recording import ANSWER, QUESTION
+from raftnow.host_ui.model.events import NOTE
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.recording import ANSWER, QUESTION
 
 # {name of the story: title}, from easy to difficult.
 LESSONS = {

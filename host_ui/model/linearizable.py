@@ -33,9 +33,9 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from operator import attrgetter
 
-from host_ui.client.database import Place, Value, value_text
-from raft.database import Database
-from raft.message import (
+from raftnow.host_ui.client.database import Place, Value, value_text
+from raftnow.raft.database import Database
+from raftnow.raft.message import (
     COMMITTED,
     LEASE,
     LINEARIZABLE,

@@ -1,8 +1,8 @@
 """Chooses the moment that is shown: now, or one of the past, like a video player. No Qt."""
 
-from host_ui.model.events import Event
-from host_ui.model.model import Model
-from host_ui.model.timeline import Cursor, History
+from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.timeline import Cursor, History
 
 SPEEDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50)
 REAL_TIME = SPEEDS.index(1)

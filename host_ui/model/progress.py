@@ -1,9 +1,9 @@
 """The steps of a change until all boards have it. No Qt."""
 
-from host_ui.client import requests
-from host_ui.model.board_state import BoardState
-from host_ui.model.model import Model
-from raft.message import LEADER
+from raftnow.host_ui.client import requests
+from raftnow.host_ui.model.board_state import BoardState
+from raftnow.host_ui.model.model import Model
+from raftnow.raft.message import LEADER
 
 
 def _applied(board: BoardState) -> int:

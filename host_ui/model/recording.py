@@ -22,10 +22,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from host_ui.client.client import HeardFrame
-from host_ui.client.files import open_private
-from raft.message import Message
-from raft.wire import Codec
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.files import open_private
+from raftnow.raft.message import Message
+from raftnow.raft.wire import Codec
 
 SUFFIX = ".raftlog"
 VERSION = "recording 2"
@@ -36,7 +37,7 @@ MS_MAX = 1 << 46  # 2,000 years: datetime cannot show much later times
 FAULT, QUESTION, ANSWER = "fault: ", "Question: ", "Answer: "
 
 
-class RecordingError(Exception):
+class RecordingError(UserError):
     """A recording cannot be read or written; the text says why and what to do."""
 
 

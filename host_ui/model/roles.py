@@ -2,10 +2,10 @@
 
 from collections import deque
 
-from host_ui.client.client import HeardFrame
-from host_ui.model.events import SILENT
-from host_ui.model.model import SILENT_MS, Model
-from host_ui.model.recording import Item
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.model.events import SILENT
+from raftnow.host_ui.model.model import SILENT_MS, Model
+from raftnow.host_ui.model.recording import Item
 
 CHANGES_MAX = 4000  # role changes, for each board
 

@@ -2,11 +2,11 @@
 
 from typing import Any, NamedTuple
 
-from host_ui.model.active_faults import active_faults
-from host_ui.model.board_state import BoardState
-from host_ui.model.events import Mark
-from host_ui.model.model import Model
-from raft.message import (
+from raftnow.host_ui.model.active_faults import active_faults
+from raftnow.host_ui.model.board_state import BoardState
+from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.model.model import Model
+from raftnow.raft.message import (
     ACK,
     APPEND,
     CANDIDATE,
@@ -18,7 +18,7 @@ from raft.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raft.settings import Settings
+from raftnow.raft.settings import Settings
 
 APART_MS = 1000  # two leaders for a shorter time are normal after an election
 REPLACED_MS = 300  # after so long without a frame, a replaced leader counts as silent

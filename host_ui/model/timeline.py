@@ -11,13 +11,13 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from host_ui.client.client import HeardFrame
-from host_ui.client.link import Link
-from host_ui.model.events import Event
-from host_ui.model.model import Model
-from host_ui.model.recording import Item, Note, Recording, Unpacker, Writer, header, pack
-from host_ui.model.roles import Roles
-from raft.auth import cluster_hash
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.recording import Item, Note, Recording, Unpacker, Writer, header, pack
+from raftnow.host_ui.model.roles import Roles
+from raftnow.raft.auth import cluster_hash
 
 KEEP_MS = 600_000
 LINES_MAX = 250_000  # of about 200 bytes each

@@ -2,16 +2,16 @@
 
 from collections.abc import Callable, Sequence
 
-from host_ui.client.database import read_place, read_values
-from host_ui.client.faults import FaultError, parse
-from host_ui.client.link import Link, clock_ms
-from host_ui.client.requests import DONE, REFUSED, Command
-from host_ui.client.simulated import SimulatedBoards
-from host_ui.model.board_actions import BoardActions
-from host_ui.model.lessons import Lesson
-from host_ui.model.player import Player
-from host_ui.model.scene import GONE, RANGES, SceneBuilder, label_of, sign_of
-from host_ui.model.timeline import History, Live
+from raftnow.host_ui.client.database import read_place, read_values
+from raftnow.host_ui.client.faults import FaultError, parse
+from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.requests import DONE, REFUSED, Command
+from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.host_ui.model.board_actions import BoardActions
+from raftnow.host_ui.model.lessons import Lesson
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.scene import GONE, RANGES, SceneBuilder, label_of, sign_of
+from raftnow.host_ui.model.timeline import History, Live
 
 EVENTS_MAX = 60  # that a page is told at once
 MARKS_MAX = 60

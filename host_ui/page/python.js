@@ -45,8 +45,7 @@ async function load(archives, told, get) {
   python.runPython(`
 import sys
 sys.path.insert(0, "")
-import tools.demo.browser_aes
-import host_ui.client
+import raftnow.tools.demo.browser_aes
 `);
   return python;
 }

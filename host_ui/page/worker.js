@@ -6,7 +6,7 @@ const TURN_MS = 8;
 
 const python = await begin(["raftnow.zip"], (loaded) => postMessage({ loaded }));
 const demo = python.runPython(`
-from tools.demo.browser_demo import BrowserDemo
+from raftnow.tools.demo.browser_demo import BrowserDemo
 BrowserDemo()
 `);
 postMessage({ about: demo.about() });

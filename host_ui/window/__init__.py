@@ -1,1 +1,1 @@
-import host_ui.client  # noqa: F401  first: boards' code needs its `cryptolib`
+"""The desktop viewer. No other package uses Qt."""

@@ -6,12 +6,12 @@ from collections.abc import Callable
 
 from PyQt6.QtWidgets import QApplication
 
-from host_ui.client.cluster import Cluster
-from host_ui.client.link import Link
-from host_ui.model.recording import Recording
-from host_ui.model.timeline import Replay
-from host_ui.window.preferences import Preferences
-from host_ui.window.window import Window
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.recording import Recording
+from raftnow.host_ui.model.timeline import Replay
+from raftnow.host_ui.window.preferences import Preferences
+from raftnow.host_ui.window.window import Window
 
 STATE_S = 5  # more than simulated boards need to answer, also on a busy computer
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QFrame, QHBoxLayout, QLabel, QPushButton, QSizePolicy
 
-from host_ui.window import theme
+from raftnow.host_ui.window import theme
 
 
 class Banner(QFrame):

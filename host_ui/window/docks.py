@@ -6,8 +6,8 @@ from PyQt6.QtCore import QByteArray, Qt
 from PyQt6.QtGui import QAction
 from PyQt6.QtWidgets import QDockWidget, QMainWindow, QTabWidget, QToolButton, QWidget
 
-from host_ui.window.keys import PANELS
-from host_ui.window.preferences import Preferences
+from raftnow.host_ui.window.keys import PANELS
+from raftnow.host_ui.window.preferences import Preferences
 
 LAYOUT = 4  # version of the first layout: count up when you change it
 BOTTOM, RIGHT = Qt.DockWidgetArea.BottomDockWidgetArea, Qt.DockWidgetArea.RightDockWidgetArea

@@ -16,8 +16,8 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
-from host_ui.model import frames
-from host_ui.model.events import (
+from raftnow.host_ui.model import frames
+from raftnow.host_ui.model.events import (
     ALARM,
     BACK,
     COMMIT,
@@ -29,11 +29,11 @@ from host_ui.model.events import (
     SILENT,
     Event,
 )
-from host_ui.model.filter import Filter, FilterError
-from host_ui.model.model import Model
-from host_ui.model.timeline import History
-from host_ui.window import theme
-from host_ui.window.theme import look
+from raftnow.host_ui.model.filter import Filter, FilterError
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.timeline import History
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.theme import look
 
 LOOK_S = 0.005  # how long one refresh may search for frames
 AT_ONCE_S = 0.2  # the same for a click: meanwhile, the window stands still

@@ -18,7 +18,7 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
-from host_ui.client.faults import (
+from raftnow.host_ui.client.faults import (
     KINDS,
     LASTING,
     LASTS_S,
@@ -28,10 +28,10 @@ from host_ui.client.faults import (
     examples,
     parse,
 )
-from host_ui.model.active_faults import active_faults
-from host_ui.model.board_actions import BoardActions
-from host_ui.window import theme
-from host_ui.window.banner import Banner
+from raftnow.host_ui.model.active_faults import active_faults
+from raftnow.host_ui.model.board_actions import BoardActions
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.banner import Banner
 
 HELP = "Choose a fault. You can change it below, for example: mute 3 30% for 10 s"
 

@@ -14,13 +14,13 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
-from host_ui.client import requests
-from host_ui.client.database import Place, read_place, read_values, whole_number
-from host_ui.client.link import Link
-from host_ui.model.model import Model
-from host_ui.model.progress import steps
-from host_ui.window import theme
-from host_ui.window.theme import look
+from raftnow.host_ui.client import requests
+from raftnow.host_ui.client.database import Place, read_place, read_values, whole_number
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.progress import steps
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.theme import look
 
 SIGNS = {requests.DONE: "✓", requests.REFUSED: "✕", requests.UNSURE: "?"}
 COLOURS = {requests.DONE: "good", requests.REFUSED: "bad", requests.UNSURE: "warn"}

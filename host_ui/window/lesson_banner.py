@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from html import escape
 
-from host_ui.model.lessons import LESSONS, Lesson
-from host_ui.model.player import Player
-from host_ui.window.banner import Banner
+from raftnow.host_ui.model.lessons import LESSONS, Lesson
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.window.banner import Banner
 
 
 class LessonBanner(Banner):

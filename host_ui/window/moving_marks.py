@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable, Iterator
 from PyQt6.QtCore import QPointF, QRectF
 from PyQt6.QtGui import QColor, QPainter, QPen, QPolygonF
 
-from host_ui.model.events import Mark
-from host_ui.window import theme
-from raft.message import ACK, APPEND, FIRST_PC
+from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.window import theme
+from raftnow.raft.message import ACK, APPEND, FIRST_PC
 
 MOVING_MS = 450  # a frame is on the air for about a millisecond
 MARKS_MAX = 600  # the newest, if there are too many

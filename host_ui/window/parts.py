@@ -5,9 +5,9 @@ from collections.abc import Callable
 from PyQt6.QtCore import QPointF, QRectF, Qt
 from PyQt6.QtGui import QColor, QFontMetricsF, QPainter, QPen
 
-from host_ui.model.scene import RANGES, SceneBoard, label_of
-from host_ui.window import theme
-from host_ui.window.theme import look
+from raftnow.host_ui.model.scene import RANGES, SceneBoard, label_of
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.theme import look
 
 PARTS_ROOM = 34  # px, below a board
 HIGH, GAP = 22, 8

@@ -11,10 +11,10 @@ from PyQt6.QtCore import QPointF, QRectF, Qt, pyqtSignal
 from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QPainter, QPen
 from PyQt6.QtWidgets import QWidget
 
-from host_ui.model.board_state import BoardState
-from host_ui.model.frames import member_name
-from host_ui.model.model import Model
-from host_ui.model.scene import (
+from raftnow.host_ui.model.board_state import BoardState
+from raftnow.host_ui.model.frames import member_name
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.scene import (
     FOLLOWS,
     GONE,
     LEADS,
@@ -24,11 +24,11 @@ from host_ui.model.scene import (
     SceneBuilder,
     sign_of,
 )
-from host_ui.window import theme
-from host_ui.window.moving_marks import SIGNS, MovingMarks, near, paint_sign, polygon
-from host_ui.window.parts import PARTS_ROOM, Parts
-from host_ui.window.theme import look
-from raft.names import TYPE_NAMES
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.moving_marks import SIGNS, MovingMarks, near, paint_sign, polygon
+from raftnow.host_ui.window.parts import PARTS_ROOM, Parts
+from raftnow.host_ui.window.theme import look
+from raftnow.raft.names import TYPE_NAMES
 
 NEAR_PX = 10
 SETTLES = 0.25  # of the way to its new place, a board moves in each picture

@@ -5,10 +5,10 @@ from html import escape
 
 from PyQt6.QtWidgets import QPushButton
 
-from host_ui.model.alarms import PROPERTIES
-from host_ui.model.player import Player
-from host_ui.window.banner import Banner
-from host_ui.window.events import clock_time
+from raftnow.host_ui.model.alarms import PROPERTIES
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.window.banner import Banner
+from raftnow.host_ui.window.events import clock_time
 
 
 class Promises(Banner):

@@ -2,10 +2,10 @@
 
 from collections import deque
 
-from host_ui.client.link import Link
-from host_ui.client.programs import complaint_texts
-from host_ui.model.model import Model
-from raft.wire import VERSION
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.programs import complaint_texts
+from raftnow.host_ui.model.model import Model
+from raftnow.raft.wire import VERSION
 
 LOSS_S, LOSS_MAX = 5, 0.2  # share of frames that may be lost within LOSS_S
 

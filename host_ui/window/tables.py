@@ -12,13 +12,13 @@ from PyQt6.QtWidgets import (
     QTableWidgetItem,
 )
 
-from host_ui.client.database import entry_text, place_text, shortened, value_text
-from host_ui.client.printing import printable
-from host_ui.model.board_state import ROLE_SIGNS, BoardState
-from host_ui.model.model import Model
-from host_ui.window import theme
-from host_ui.window.theme import look
-from raft.message import NOBODY
+from raftnow.host_ui.client.database import entry_text, place_text, shortened, value_text
+from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.model.board_state import ROLE_SIGNS, BoardState
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.theme import look
+from raftnow.raft.message import NOBODY
 
 FRESH_MS = 1500  # how long a changed value is highlighted
 WORDS_MAX = 6  # with more boards, columns are narrow, and show signs instead of words

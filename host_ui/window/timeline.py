@@ -6,14 +6,14 @@ from PyQt6.QtCore import QPointF, QRectF, Qt, pyqtSignal
 from PyQt6.QtGui import QAction, QColor, QFontMetricsF, QPainter, QPen
 from PyQt6.QtWidgets import QHBoxLayout, QLabel, QToolButton, QVBoxLayout, QWidget
 
-from host_ui.model.events import ALARM, COMMIT, NOTE, REBOOT, Event
-from host_ui.model.player import Player
-from host_ui.model.roles import Roles
-from host_ui.window import theme
-from host_ui.window.events import clock_time
-from host_ui.window.theme import look
-from raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
-from raft.names import ROLE_NAMES
+from raftnow.host_ui.model.events import ALARM, COMMIT, NOTE, REBOOT, Event
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.roles import Roles
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.events import clock_time
+from raftnow.host_ui.window.theme import look
+from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
+from raftnow.raft.names import ROLE_NAMES
 
 SPANS_S = (2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600)
 FOOT = 6  # px

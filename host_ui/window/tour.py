@@ -4,8 +4,8 @@ clock."""
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from host_ui.model.model import ROLE, Model
-from raft.message import FOLLOWER
+from raftnow.host_ui.model.model import ROLE, Model
+from raftnow.raft.message import FOLLOWER
 
 SETTLES_MS = 400  # after an election: several heartbeats
 NO_LEADER = "There is no leader yet. More than half of the boards must be on and hear each other."

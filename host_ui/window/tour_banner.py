@@ -1,8 +1,8 @@
 """The strip of the tour: what happens, and what to do next."""
 
-from host_ui.model.model import Model
-from host_ui.window.banner import Banner
-from host_ui.window.tour import STEPS, Tour
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.window.banner import Banner
+from raftnow.host_ui.window.tour import STEPS, Tour
 
 
 class TourBanner(Banner):

@@ -30,33 +30,33 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
-from host_ui.client.link import Link, clock_ms
-from host_ui.client.requests import DONE
-from host_ui.client.simulated import SimulatedBoards
-from host_ui.model.board_state import counted
-from host_ui.model.events import Event, Mark
-from host_ui.model.lessons import LESSONS
-from host_ui.model.model import Model
-from host_ui.model.player import Player
-from host_ui.model.recording import SUFFIX, Recording, RecordingError, Writer
-from host_ui.model.timeline import History, Live, Replay
-from host_ui.window import tables, theme
-from host_ui.window.banner import Banner
-from host_ui.window.docks import Docks, is_seen
-from host_ui.window.events import KINDS, Events, Frames, clock_time, news
-from host_ui.window.faults import Faults
-from host_ui.window.form import Form
-from host_ui.window.keys import BOARD, FILE, HELP, LESSON, MENUS, TIME, VIEW, Row, sheet
-from host_ui.window.lesson_banner import LessonBanner
-from host_ui.window.menu import Menu
-from host_ui.window.picture import Picture
-from host_ui.window.preferences import Preferences
-from host_ui.window.program_drop import ProgramDrop
-from host_ui.window.promises import Promises
-from host_ui.window.status import Status
-from host_ui.window.tables import Table
-from host_ui.window.timeline import Timeline
-from host_ui.window.tour_banner import TourBanner
+from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.host_ui.model.board_state import counted
+from raftnow.host_ui.model.events import Event, Mark
+from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.recording import SUFFIX, Recording, RecordingError, Writer
+from raftnow.host_ui.model.timeline import History, Live, Replay
+from raftnow.host_ui.window import tables, theme
+from raftnow.host_ui.window.banner import Banner
+from raftnow.host_ui.window.docks import Docks, is_seen
+from raftnow.host_ui.window.events import KINDS, Events, Frames, clock_time, news
+from raftnow.host_ui.window.faults import Faults
+from raftnow.host_ui.window.form import Form
+from raftnow.host_ui.window.keys import BOARD, FILE, HELP, LESSON, MENUS, TIME, VIEW, Row, sheet
+from raftnow.host_ui.window.lesson_banner import LessonBanner
+from raftnow.host_ui.window.menu import Menu
+from raftnow.host_ui.window.picture import Picture
+from raftnow.host_ui.window.preferences import Preferences
+from raftnow.host_ui.window.program_drop import ProgramDrop
+from raftnow.host_ui.window.promises import Promises
+from raftnow.host_ui.window.status import Status
+from raftnow.host_ui.window.tables import Table
+from raftnow.host_ui.window.timeline import Timeline
+from raftnow.host_ui.window.tour_banner import TourBanner
 
 FRAME_MS = 25
 TEXT_MS = 100  # texts and tables change less often than the picture

@@ -5,16 +5,16 @@ import sys
 
 from rich.console import Console
 
-from firmware.radio.airtime import FAR, FARTHEST
-from raft.database import set_command
-from raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
-from raft.wire import FREE_IN_SNAPSHOT
+from raftnow.firmware.radio.airtime import FAR, FARTHEST
+from raftnow.raft.database import set_command
+from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
+from raftnow.raft.wire import FREE_IN_SNAPSHOT
+from raftnow.tools.sim.air import airtime_us
+from raftnow.tools.sim.timing import SPINS
+from rigs.bench import benchmarks, layouts, report
+from rigs.bench.cluster import BenchCluster
+from rigs.bench.goals import judged
 from tests.portable.testbed import Testbed
-from tools.bench import benchmarks, layouts, report
-from tools.bench.cluster import BenchCluster
-from tools.bench.goals import judged
-from tools.sim.air import airtime_us
-from tools.sim.timing import SPINS
 
 
 def test_airtime_is_never_below_the_floor_and_follows_from_the_seed():

@@ -1,9 +1,9 @@
-"""`raftnow ram`: how much of a board's heap the firmware needs."""
+"""`make ram`: how much of a board's heap the firmware needs."""
 
 import pytest
 
-from tools.bench.ram import measure
-from tools.bench.ram.interpreter import ProgramError
+from rigs.ram import measure
+from rigs.ram.interpreter import ProgramError
 
 
 @pytest.fixture(scope="module")

@@ -7,12 +7,12 @@ import struct
 import pytest
 from typer.testing import CliRunner
 
-from tools import build
-from tools.boards import ImageError, firmware, images, partitions
-from tools.boards.application import Application
-from tools.boards.firmware import firmware_image
-from tools.boards.freeze import Interpreter, freeze
-from tools.cli import main as cli
+from raftnow.tools import build
+from raftnow.tools.boards import ImageError, firmware, images, partitions
+from raftnow.tools.boards.application import Application
+from raftnow.tools.boards.firmware import firmware_image
+from raftnow.tools.boards.freeze import Interpreter, freeze
+from raftnow.tools.cli import main as cli
 
 HEADROOM = 64 * 1024  # bytes; one flash page, by which an application can grow at once
 XTENSA = ("ESP32", "ESP32-S2", "ESP32-S3")

@@ -10,19 +10,28 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.client.cluster import BoardEntry, Cluster, ClusterError
-from host_ui.client.link import Link
-from raft.message import LEARNER, MEMBERS, VOTER
+from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import LEARNER, MEMBERS, VOTER
+from raftnow.tools.boards import (
+    BoardError,
+    chip,
+    flash,
+    images,
+    partitions,
+    ports,
+    provision,
+    serial,
+)
+from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.ports import Port
+from raftnow.tools.build import ROOT, modules
+from raftnow.tools.cli import main as cli
+from rigs.virtual import image as virtual_image
+from rigs.virtual.boards import VirtualBoards
+from rigs.virtual.cluster import VirtualCluster, free_port
 from tests import flash_bench
 from tests.flash_bench import Bench
-from tools.boards import BoardError, chip, flash, images, partitions, ports, provision, serial
-from tools.boards.chip import Chip
-from tools.boards.ports import Port
-from tools.build import ROOT, modules
-from tools.cli import main as cli
-from tools.virtual import image as virtual_image
-from tools.virtual.boards import VirtualBoards
-from tools.virtual.cluster import VirtualCluster, free_port
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 ESP32 = images.KINDS["ESP32"]

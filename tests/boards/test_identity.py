@@ -2,10 +2,10 @@
 
 import pytest
 
-from tools.boards import provision
-from tools.boards.serial import Board
-from tools.build import modules, start_files
-from tools.virtual.boards import VirtualBoards
+from raftnow.tools.boards import provision
+from raftnow.tools.boards.serial import Board
+from raftnow.tools.build import modules, start_files
+from rigs.virtual.boards import VirtualBoards
 
 MACS = {"A": bytes.fromhex("543204aabb01"), "B": bytes.fromhex("543204aabb02")}
 
@@ -24,7 +24,7 @@ def batch(tmp_path):
 def test_boards_of_one_batch_have_different_identities(batch):
     said = {batch.ask(name, "import machine; machine.unique_id()") for name in MACS}
     assert len(said) == 1, "the fake must be as poor as the chip"
-    line = "from firmware.membership.identity import Identity; Identity().chip"
+    line = "from raftnow.firmware.membership.identity import Identity; Identity().chip"
     assert len({batch.ask(name, line) for name in MACS}) == 2
     for name, mac in MACS.items():
         with Board(batch.port(name)) as board:

@@ -6,7 +6,7 @@ from urllib.error import URLError
 
 import pytest
 
-from tools.boards import BoardError, images, partitions
+from raftnow.tools.boards import BoardError, images, partitions
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 FOR_C3 = images.CACHE / "ESP32_GENERIC_C3-20251209-v1.27.0.bin"

@@ -5,13 +5,13 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.client.link import Link
-from tools.boards import measure
-from tools.boards.serial import Board, BoardError
-from tools.cli import main as cli
-from tools.sim.air import airtime_us
-from tools.virtual.boards import VirtualBoards
-from tools.virtual.cluster import VirtualCluster
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.boards import measure
+from raftnow.tools.boards.serial import Board, BoardError
+from raftnow.tools.cli import main as cli
+from raftnow.tools.sim.air import airtime_us
+from rigs.virtual.boards import VirtualBoards
+from rigs.virtual.cluster import VirtualCluster
 
 ERASE_US = 20_000
 

@@ -6,14 +6,14 @@ import time
 import pytest
 from typer.testing import CliRunner
 
-from collector import protocol
-from host_ui.client import requests as pc
-from host_ui.client.cluster import Cluster
-from host_ui.client.link import Link, LinkError
-from host_ui.model.board_state import BoardState
-from host_ui.model.model import Model
-from raft.database import Database
-from raft.message import (
+from raftnow.collector import protocol
+from raftnow.host_ui.client import requests as pc
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.model.board_state import BoardState
+from raftnow.host_ui.model.model import Model
+from raftnow.raft.database import Database
+from raftnow.raft.message import (
     APPEND,
     COMMITTED,
     FOLLOWER,
@@ -24,11 +24,11 @@ from raft.message import (
     REMOVED,
     VOTER,
 )
+from raftnow.tools.boards import BoardError, backup, radio, recovery, status
+from raftnow.tools.cli import main as cli
+from rigs.virtual.cluster import VirtualCluster
 from tests.fake_cluster import FakeCluster
 from tests.portable.table import holding
-from tools.boards import BoardError, backup, radio, recovery, status
-from tools.cli import main as cli
-from tools.virtual.cluster import VirtualCluster
 
 VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
 

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from firmware.programs import patches
-from raft.message import ORDER_PATCH
-from tools import build
-from tools.boards import BoardError, patch
+from raftnow.firmware.programs import patches
+from raftnow.raft.message import ORDER_PATCH
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError, patch
 
 HASHES = b"".join(build.source_hashes().values())
 

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from tools.boards import BoardError, provision
-from tools.boards.program import MODULES, load
-from tools.build import ROOT
+from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards.program import MODULES, load
+from raftnow.tools.build import ROOT
 
 MAIN = "async def main(cluster):\n    pass\n"
 
@@ -18,7 +18,7 @@ MAIN = "async def main(cluster):\n    pass\n"
         ("def main(cluster):\n    pass\n", "lamp.py has no 'async def main(cluster)'"),
         ("import os, numpy\n" + MAIN, "lamp.py, line 1: boards have no module numpy"),
         (
-            "\nfrom firmware.nothing import x\n" + MAIN,
+            "\nfrom raftnow.firmware.nothing import x\n" + MAIN,
             "line 2: boards have no module firmware.noth",
         ),
         (
@@ -91,7 +91,7 @@ async def more(cluster):
     assert load(tmp_path / "lamp.py").name == "lamp.py"
 
 
-@pytest.mark.parametrize("name", ["my lamp.py", "lamp.v2.py", "lamp.txt", "time.py", "raft.py"])
+@pytest.mark.parametrize("name", ["my lamp.py", "lamp.v2.py", "lamp.txt", "time.py", "raftnow.py"])
 def test_a_name_that_boards_could_not_import_is_refused(tmp_path, name):
     (tmp_path / name).write_text(MAIN)
     with pytest.raises(BoardError, match="rename"):
@@ -101,7 +101,7 @@ def test_a_name_that_boards_could_not_import_is_refused(tmp_path, name):
 def test_a_folder_is_one_program_whose_files_know_each_other(tmp_path):
     (tmp_path / "rooms.py").write_text("try:\n    import numpy\nexcept ImportError:\n    pass\n")
     (tmp_path / "house.py").write_text(
-        "import rooms\nfrom firmware.cluster import Cluster\n" + MAIN
+        "import rooms\nfrom raftnow.firmware.cluster import Cluster\n" + MAIN
     )
     program = load(tmp_path)
     assert program.name == "house.py" and program.image.startswith(b"house ")
@@ -120,6 +120,6 @@ def test_boards_have_these_modules():
 
 
 def test_examples_can_be_pushed():
-    for path in (ROOT / "firmware" / "examples").glob("*.py"):
+    for path in (ROOT / "examples").glob("*.py"):
         if "async def main" in path.read_text():
             assert len(load(path).image) < 4096

@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from tools.boards import BoardError
-from tools.boards.provision import CONFIG, program, provision
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.provision import CONFIG, program, provision
 
 START = {"/boot.py": b"begin()", "/main.py": b"start()"}
 

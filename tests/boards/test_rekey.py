@@ -6,12 +6,12 @@ import time
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.client.cluster import Cluster
-from host_ui.client.link import Link, LinkError
-from raft.message import COUNTS, STALE
-from tools.boards import BoardError
-from tools.cli import main as cli
-from tools.virtual.cluster import VirtualCluster
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.raft.message import COUNTS, STALE
+from raftnow.tools.boards import BoardError
+from raftnow.tools.cli import main as cli
+from rigs.virtual.cluster import VirtualCluster
 
 
 class Writer(threading.Thread):

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from host_ui.client.cluster import Cluster
-from tools.boards import serial
-from tools.boards.serial import Board, BoardError
-from tools.build import modules, start_files
-from tools.virtual.boards import PROMPT, VirtualBoards
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.tools.boards import serial
+from raftnow.tools.boards.serial import Board, BoardError
+from raftnow.tools.build import modules, start_files
+from rigs.virtual.boards import PROMPT, VirtualBoards
 
 MPREMOTE = Path(sys.executable).parent / "mpremote"
 UP = "node 1, up"

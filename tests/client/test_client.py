@@ -4,15 +4,15 @@ import random
 
 import pytest
 
-from collector import protocol
-from firmware.membership.peers import echo, find_echo
-from firmware.radio.airtime import FAR, airtime_us
-from host_ui.client import database, requests
-from host_ui.client.client import Client
-from host_ui.client.reads import TURNS
-from raft.auth import KeyRing, cluster_hash
-from raft.database import set_command
-from raft.message import (
+from raftnow.collector import protocol
+from raftnow.firmware.membership.peers import echo, find_echo
+from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.host_ui.client import database, requests
+from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.reads import TURNS
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
     ACCEPTED,
     ACK,
     APPEND,
@@ -34,9 +34,9 @@ from raft.message import (
     UNKNOWN,
     Message,
 )
-from raft.names import DATABASE, LAST_PC
-from raft.sessions import WINDOW, client_name, commands_entry
-from raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Codec
+from raftnow.raft.names import DATABASE, LAST_PC
+from raftnow.raft.sessions import WINDOW, client_name, commands_entry
+from raftnow.raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Codec
 from tests.portable.table import holding, told
 
 NAME = "test"

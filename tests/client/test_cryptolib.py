@@ -7,9 +7,9 @@ import itertools
 import pytest
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from host_ui.client.cryptolib import aes
-from raft.auth import KeyRing
-from raft.message import FORWARD
+from raftnow._cryptolib import aes
+from raftnow.raft.auth import KeyRing
+from raftnow.raft.message import FORWARD
 
 KEY = b"0123456789abcdef"
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from host_ui.client.database import (
+from raftnow.host_ui.client.database import (
     CHANGES,
     change_text,
     command_text,
@@ -15,9 +15,9 @@ from host_ui.client.database import (
     read_values,
     value_text,
 )
-from raft.database import add_command, check_place, set_command
-from raft.message import COMMAND, NOOP, SESSION_COMMAND
-from raft.sessions import commands_entry, metadata_fence
+from raftnow.raft.database import add_command, check_place, set_command
+from raftnow.raft.message import COMMAND, NOOP, SESSION_COMMAND
+from raftnow.raft.sessions import commands_entry, metadata_fence
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=8)
 

@@ -6,10 +6,10 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.client.faults import KINDS, Fault, FaultError, FaultInjector, parse
-from host_ui.client.link import Link
-from tools.cli import main as cli
-from tools.virtual.cluster import VirtualCluster
+from raftnow.host_ui.client.faults import KINDS, Fault, FaultError, FaultInjector, parse
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.cli import main as cli
+from rigs.virtual.cluster import VirtualCluster
 
 SAID = {
     "mute 3 for 10 s": Fault("mute", ((3,),), 100, 10),
@@ -110,9 +110,9 @@ def test_a_pc_cannot_switch_real_boards_off():
 # A PC that causes a fault, and is switched off at once.
 GONE = """
 import os, signal, sys
-from host_ui.client.cluster import Cluster
-from host_ui.client.faults import FaultInjector, parse
-from host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.faults import FaultInjector, parse
+from raftnow.host_ui.client.link import Link, clock_ms
 with Link.to(Cluster.load(sys.argv[1])) as link:
     link.wait_leader(10)
     commands = FaultInjector(link.client).do(parse(sys.argv[2]), clock_ms())

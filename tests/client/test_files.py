@@ -2,8 +2,8 @@
 
 import pytest
 
-from firmware.config import Config
-from host_ui.client.cluster import BoardEntry, Cluster, ClusterError
+from raftnow.firmware.config import Config
+from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
 
 NOTED = """\
 # My garden. Do not lose the key!

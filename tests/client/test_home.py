@@ -2,7 +2,7 @@
 
 import pytest
 
-from firmware.home.gateway import (
+from raftnow.firmware.home.gateway import (
     FAILED,
     FAR_CHANNEL,
     NO_BROKER,
@@ -11,8 +11,8 @@ from firmware.home.gateway import (
     SERVES,
     TRIES,
 )
-from host_ui.client import home
-from host_ui.client.cluster import Cluster
+from raftnow.host_ui.client import home
+from raftnow.host_ui.client.cluster import Cluster
 
 KNOWN = Cluster("demo", b"0" * 32, [1], home={"wifi": "Home", "broker": "10.0.0.5", "user": "me"})
 

@@ -6,12 +6,12 @@ import time
 
 import pytest
 
-from collector import protocol
-from host_ui.client import link as link_module
-from host_ui.client import requests
-from host_ui.client.client import HeardFrame
-from host_ui.client.link import Link, LinkError
-from raft.message import FORWARD, ORDER_REMOVE
+from raftnow.collector import protocol
+from raftnow.host_ui.client import link as link_module
+from raftnow.host_ui.client import requests
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.raft.message import FORWARD, ORDER_REMOVE
 from tests.fake_cluster import FakeCluster
 
 

@@ -2,14 +2,14 @@
 
 import pytest
 
-from collector import protocol
-from firmware.programs import program_files
-from firmware.storage import nvs
-from host_ui.client.client import Client
-from host_ui.client.programs import Push, Running
-from host_ui.client.requests import DONE
-from raft.database import set_command
-from raft.message import (
+from raftnow.collector import protocol
+from raftnow.firmware.programs import program_files
+from raftnow.firmware.storage import nvs
+from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.programs import Push, Running
+from raftnow.host_ui.client.requests import DONE
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
     COMMITTED,
     ORDER,
     ORDER_PATCH,
@@ -20,11 +20,11 @@ from raft.message import (
     STALE,
     STATUS,
 )
-from raft.wire import TAG_SIZE
+from raftnow.raft.wire import TAG_SIZE
+from raftnow.tools.sim.memory_store import MemoryFiles
+from raftnow.tools.sim.rng import Rng
 from tests.portable.table import told
 from tests.portable.testbed import KEY, Testbed
-from tools.sim.memory_store import MemoryFiles
-from tools.sim.rng import Rng
 
 SIZE = 20_000
 PIECES_A_SECTOR = 4096 // program_files.FREE_IN_PIECE

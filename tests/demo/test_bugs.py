@@ -3,8 +3,8 @@
 import time
 from dataclasses import replace
 
-from host_ui.client.link import LinkError
-from tools.demo.bugs import BrokenDemo
+from raftnow.host_ui.client.link import LinkError
+from raftnow.tools.demo.bugs import BrokenDemo
 
 
 def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):

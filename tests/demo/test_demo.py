@@ -5,11 +5,11 @@ import time
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.client.link import Link
-from host_ui.client.simulated import SimulatedBoards
-from tools.cli import main as cli
-from tools.demo.demo import Demo
-from tools.demo.running_demo import DemoError, is_running
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.tools.cli import main as cli
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.demo.running_demo import DemoError, is_running
 
 WAIT_S = 20
 

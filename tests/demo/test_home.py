@@ -4,12 +4,12 @@ import shutil
 
 import pytest
 
-from host_ui.client.link import Link
-from raft.message import HOME, STALE
-from tools.demo.demo import Demo
-from tools.demo.home import home_at
-from tools.demo.running_demo import DemoError
-from tools.virtual.home import Broker, Person
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import HOME, STALE
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.demo.home import home_at
+from raftnow.tools.demo.running_demo import DemoError
+from rigs.virtual.home import Broker, Person
 
 HAS_BROKER = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
 WAIT_S = 30

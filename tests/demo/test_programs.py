@@ -6,7 +6,7 @@ import pytest
 
 from tests.demo.test_world import LEADER_MS, lives
 
-EXAMPLES = Path(__file__).parents[2] / "firmware" / "examples"
+EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 def runs(source, nodes=1):

@@ -4,8 +4,8 @@ from collections import deque
 
 import pytest
 
-from host_ui.client.cluster import Cluster
-from tools.demo.world import STEP_MAX_MS, LiveWorld, random_ranges
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.tools.demo.world import STEP_MAX_MS, LiveWorld, random_ranges
 
 LEADER_MS = 3000
 GROWS = list, dict, set, deque, bytearray

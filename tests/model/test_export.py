@@ -5,17 +5,17 @@ import csv
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.client.client import HeardFrame
-from host_ui.model import export
-from host_ui.model.recording import Note, Recording, Writer, header, pack
-from host_ui.model.timeline import load_history
-from raft.auth import KeyRing, cluster_hash
-from raft.message import APPEND, COMMAND, NOOP
-from raft.names import TYPE_NAMES
-from raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS, Codec
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.model import export
+from raftnow.host_ui.model.recording import Note, Recording, Writer, header, pack
+from raftnow.host_ui.model.timeline import load_history
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.message import APPEND, COMMAND, NOOP
+from raftnow.raft.names import TYPE_NAMES
+from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS, Codec
+from raftnow.tools.cli import main as cli
 from tests.portable.table import told
 from tests.random_recording import CLUSTER, KEY, RandomRecording
-from tools.cli import main as cli
 
 WALL_MS = 1_700_000_000_000
 MAC = bytes.fromhex("020000000007")

@@ -2,13 +2,13 @@
 
 import pytest
 
-from host_ui.model import frames
-from host_ui.model.filter import Filter, FilterError
-from host_ui.model.recording import Note, pack
-from host_ui.model.timeline import Live
-from raft.message import ACK, APPEND, HELLO, VOTE
-from raft.names import TYPE_NAMES
-from raft.wire import FIELDS
+from raftnow.host_ui.model import frames
+from raftnow.host_ui.model.filter import Filter, FilterError
+from raftnow.host_ui.model.recording import Note, pack
+from raftnow.host_ui.model.timeline import Live
+from raftnow.raft.message import ACK, APPEND, HELLO, VOTE
+from raftnow.raft.names import TYPE_NAMES
+from raftnow.raft.wire import FIELDS
 from tests.portable.table import told
 from tests.random_recording import CLUSTER, RandomRecording
 

@@ -5,10 +5,10 @@ import time
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.model.timeline import load_history
-from host_ui.watch import PUMP_S, Watch
-from tools.cli.main import app
-from tools.demo import bugs
+from raftnow.host_ui.model.timeline import load_history
+from raftnow.host_ui.watch import PUMP_S, Watch
+from raftnow.tools.cli.main import app
+from raftnow.tools.demo import bugs
 
 
 @pytest.mark.parametrize("name", bugs.BUGS)

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
-from host_ui.client.database import CHANGES
-from host_ui.model.linearizable import History, Operation, check
-from raft.database import Database
-from raft.message import BUSY, COMMITTED, NOT_A_NUMBER, STALE, UNKNOWN
+from raftnow.host_ui.client.database import CHANGES
+from raftnow.host_ui.model.linearizable import History, Operation, check
+from raftnow.raft.database import Database
+from raftnow.raft.message import BUSY, COMMITTED, NOT_A_NUMBER, STALE, UNKNOWN
 
 CODES = {"committed": COMMITTED, "unknown": UNKNOWN, "not-a-number": NOT_A_NUMBER}
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from host_ui.model.logs import Log
-from raft.message import ACK, FOLLOWER, STATUS, SUCCESS, VOTE_REQUEST
+from raftnow.host_ui.model.logs import Log
+from raftnow.raft.message import ACK, FOLLOWER, STATUS, SUCCESS, VOTE_REQUEST
+from raftnow.tools.sim.rng import Rng
 from tests.model.test_model import Air
-from tools.sim.rng import Rng
 
 
 def terms(log, last=None):

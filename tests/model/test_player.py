@@ -2,8 +2,8 @@
 
 import pytest
 
-from host_ui.model.player import SPEEDS, Player
-from host_ui.model.timeline import Live, load_history
+from raftnow.host_ui.model.player import SPEEDS, Player
+from raftnow.host_ui.model.timeline import Live, load_history
 from tests.model.test_recording import play
 from tests.random_recording import CLUSTER, RandomRecording, state
 

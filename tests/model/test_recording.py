@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from host_ui.client.client import HeardFrame
-from host_ui.client.cluster import Cluster
-from host_ui.model.model import Model
-from host_ui.model.recording import (
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.recording import (
     Note,
     Recording,
     RecordingError,
@@ -21,13 +21,13 @@ from host_ui.model.recording import (
     header,
     pack,
 )
-from host_ui.model.timeline import Live, apply, load_history
-from host_ui.watch import watch_lines
-from raft.auth import cluster_hash
-from raft.wire import FIELDS, HEADER_FIELDS
+from raftnow.host_ui.model.timeline import Live, apply, load_history
+from raftnow.host_ui.watch import watch_lines
+from raftnow.raft.auth import cluster_hash
+from raftnow.raft.wire import FIELDS, HEADER_FIELDS
+from raftnow.tools.sim import campaign
 from tests.fake_cluster import FakeCluster
 from tests.random_recording import CLUSTER, RandomRecording, state
-from tools.sim import campaign
 
 HASH = cluster_hash(CLUSTER)
 HEADER = header(HASH, 77)

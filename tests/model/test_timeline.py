@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from host_ui.model import timeline
-from host_ui.model.model import SILENT, Model
-from host_ui.model.recording import Writer
-from host_ui.model.timeline import Cursor, Live, apply, load_history
+from raftnow.host_ui.model import timeline
+from raftnow.host_ui.model.model import SILENT, Model
+from raftnow.host_ui.model.recording import Writer
+from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
 from tests.model.test_recording import play, straight
 from tests.random_recording import CLUSTER, RandomRecording, state
 

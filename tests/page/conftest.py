@@ -2,7 +2,7 @@
 
 import pytest
 
-from tools.bench import browsing
+from rigs.docs import browsing
 
 
 @pytest.fixture(scope="module")

@@ -6,14 +6,13 @@ import zipfile
 
 import pytest
 
+from raftnow.tools import build
+from raftnow.tools.boards import firmware, images, serial
+from rigs.docs import demo_page, install_page
+from rigs.virtual.boards import VirtualBoards
 from tests import flash_bench
 from tests.flash_bench import Bench
 from tests.page.browser import served
-from tools import build
-from tools.boards import firmware, images, serial
-from tools.demo import site as live
-from tools.install import site
-from tools.virtual.boards import VirtualBoards
 
 pytest.importorskip("aiohttp")
 from tests.page.web_serial import OWN_USB, WebSerial  # noqa: E402
@@ -22,7 +21,7 @@ ESP32 = images.KINDS["ESP32"]
 PROGRAM = """
 import asyncio
 
-from raft.message import STALE
+from raftnow.raft.message import STALE
 
 
 async def main(cluster):
@@ -42,8 +41,8 @@ pytestmark = pytest.mark.skipif(
 def folder(tmp_path_factory):
     """The site, with images that are soon written."""
     folder = tmp_path_factory.mktemp("site")
-    live.make(folder / "try")
-    site.make(folder / "install")
+    demo_page.make(folder / "try")
+    install_page.make(folder / "install")
     (folder / "install" / "images").mkdir()
     official = flash_bench.small_image(images.get(ESP32).data)
     (folder / "install" / firmware.file_name("images/official", ESP32)).write_bytes(official)
@@ -121,7 +120,7 @@ def test_programs_are_compiled_to_the_same_bytes(page, folder):
     }"""
     with served(folder) as address:
         page.goto(address + "install/")
-        for path in sorted((build.ROOT / "firmware" / "examples").glob("*.py")):
+        for path in sorted((build.ROOT / "examples").glob("*.py")):
             here = build.compiled("app.py", path.read_bytes(), "-O0")
             assert page.evaluate(compiled, path.read_text()) == list(here), path.name
 

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from rigs.docs import demo_page
+from rigs.docs.browsing import leader
 from tests.page.browser import served
-from tools.bench.browsing import leader
-from tools.demo import site
 
 MB_MAX = 8
 
@@ -14,7 +14,7 @@ MB_MAX = 8
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("site") / "try"
-    site.make(folder)
+    demo_page.make(folder)
     return folder
 
 

@@ -6,11 +6,11 @@ import base64
 
 import pytest
 
-from host_ui.client.link import Link
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.demo.demo import Demo
+from rigs.docs.browsing import free_port, leader, serving
 from tests.fake_cluster import FakeCluster
 from tests.model.test_recording import Named
-from tools.bench.browsing import free_port, leader, serving
-from tools.demo.demo import Demo
 
 pages = pytest.importorskip("host_ui.web", reason="needs aiohttp", exc_type=ImportError)
 from aiohttp import WSServerHandshakeError  # noqa: E402

@@ -2,11 +2,11 @@
 
 import pytest
 
+from raftnow.tools.boards import images
+from rigs.virtual.boards import VirtualBoards
 from tests import flash_bench
 from tests.flash_bench import Bench
 from tests.page.browser import served
-from tools.boards import images
-from tools.virtual.boards import VirtualBoards
 
 pytest.importorskip("aiohttp")
 from tests.page.web_serial import CH340, CP2102, WebSerial  # noqa: E402

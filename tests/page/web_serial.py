@@ -20,7 +20,7 @@ from pathlib import Path
 
 from aiohttp import WSMsgType, web
 
-from tools.virtual.process import CAUSES
+from rigs.virtual.process import CAUSES
 
 SCRIPT = Path(__file__).with_suffix(".js")
 # USB's numbers of the chips that boards have, with the serial number in them.

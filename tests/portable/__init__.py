@@ -8,5 +8,3 @@ folder            files that are the same on both interpreters
 Of tools.sim: rng, random numbers that are the same on both; memory_flash, a chip's raw flash;
 memory_store, a store for a journal, and an identity.
 """
-
-import tools  # noqa: F401  it brings a board's `cryptolib`

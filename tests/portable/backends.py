@@ -1,9 +1,9 @@
 """Both kinds of stores with the same methods, so that the same tests run on both."""
 
-from firmware.storage.ringstore import RingStore
-from tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash
-from tools.sim.memory_store import MemoryStore
-from tools.sim.rng import Rng
+from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash
+from raftnow.tools.sim.memory_store import MemoryStore
+from raftnow.tools.sim.rng import Rng
 
 _ring = bytearray(8 * SECTOR)
 

@@ -5,8 +5,8 @@ tests/test_official.py runs it on the chip's interpreter, and lets it begin shor
 
 import time
 
-from firmware.clock import Clock
-from raft.database import set_command
+from raftnow.firmware.clock import Clock
+from raftnow.raft.database import set_command
 from tests.portable.table import LONG_MS, Table
 
 _WRITE_MS = 50

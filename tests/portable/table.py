@@ -3,12 +3,12 @@
 Runs on CPython and on MicroPython.
 """
 
-from raft.acks import answer_if_due
-from raft.auth import KeyRing
-from raft.core import Raft
-from raft.database import Database, delete_command, set_command
-from raft.membership import Configuration, change, order
-from raft.message import (
+from raftnow.raft.acks import answer_if_due
+from raftnow.raft.auth import KeyRing
+from raftnow.raft.core import Raft
+from raftnow.raft.database import Database, delete_command, set_command
+from raftnow.raft.membership import Configuration, change, order
+from raftnow.raft.message import (
     ACK,
     APPEND,
     EVERYONE,
@@ -22,10 +22,10 @@ from raft.message import (
     Message,
     identity,
 )
-from raft.proposals import Proposals
-from raft.reads import Reads
-from raft.settings import Settings
-from raft.wire import FRAME_MAX, Codec
+from raftnow.raft.proposals import Proposals
+from raftnow.raft.reads import Reads
+from raftnow.raft.settings import Settings
+from raftnow.raft.wire import FRAME_MAX, Codec
 
 KEY = b"0123456789abcdef"
 LONG_MS = 1000  # longer than any timeout or promise

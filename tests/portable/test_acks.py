@@ -1,9 +1,9 @@
 """Who acknowledges, and what others learn from it (docs/protocol.md, acks in turn, and
 overheard)."""
 
-from raft.database import set_command
-from raft.membership import Configuration
-from raft.message import (
+from raftnow.raft.database import set_command
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import (
     ACK,
     APPEND,
     CATCH_UP,
@@ -16,7 +16,7 @@ from raft.message import (
     SUCCESS,
     VOTER,
 )
-from raft.settings import Settings
+from raftnow.raft.settings import Settings
 from tests.portable.table import LONG_MS, Table, name, told
 
 ENTRY = (1, COMMAND, set_command(0, 7))

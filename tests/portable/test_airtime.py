@@ -1,6 +1,6 @@
 """A cluster uses only its share of the channel."""
 
-from firmware.radio.airtime import FAR, Airtime, airtime_us
+from raftnow.firmware.radio.airtime import FAR, Airtime, airtime_us
 
 
 def test_after_a_burst_frames_keep_to_the_share():

@@ -6,8 +6,8 @@ CPython does not count bytes: there, nothing is measured.
 import gc
 from struct import unpack_from
 
-from raft.message import ACK, APPEND, VOTE, Message
-from raft.wire import FRAME_MAX, TAG_SIZE
+from raftnow.raft.message import ACK, APPEND, VOTE, Message
+from raftnow.raft.wire import FRAME_MAX, TAG_SIZE
 from tests.portable.test_wire import codec
 
 _TIMES = 20

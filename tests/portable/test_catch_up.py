@@ -1,8 +1,8 @@
 """Entries for a candidate (docs/protocol.md): a board that refuses a short log sends what it
 lacks."""
 
-from raft.database import set_command
-from raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
+from raftnow.raft.database import set_command
+from raftnow.raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
 from tests.portable.table import LONG_MS, led, raises, told, voters_of
 
 

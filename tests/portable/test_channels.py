@@ -1,14 +1,14 @@
 """When a board visits other channels, and which answers make it stay there."""
 
-from firmware.membership.peers import echo
-from firmware.radio.channels import Channels
-from raft.core import Raft
-from raft.database import Database, set_command
-from raft.membership import Configuration
-from raft.message import ANNOUNCE, DISCOVER, LEARNER, NOBODY, ORDER, VOTER
-from raft.proposals import Proposals
-from raft.settings import Settings
-from raft.wire import Codec
+from raftnow.firmware.membership.peers import echo
+from raftnow.firmware.radio.channels import Channels
+from raftnow.raft.core import Raft
+from raftnow.raft.database import Database, set_command
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import ANNOUNCE, DISCOVER, LEARNER, NOBODY, ORDER, VOTER
+from raftnow.raft.proposals import Proposals
+from raftnow.raft.settings import Settings
+from raftnow.raft.wire import Codec
 from tests.portable.table import told
 
 

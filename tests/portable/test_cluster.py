@@ -2,9 +2,9 @@
 
 import asyncio
 
-from firmware.cluster import Cluster, NoLeader
-from raft.message import BUSY, COMMITTED, LEASE, MISMATCH, STALE, UNKNOWN
-from raft.proposals import CAPACITY
+from raftnow.firmware.cluster import Cluster, NoLeader
+from raftnow.raft.message import BUSY, COMMITTED, LEASE, MISMATCH, STALE, UNKNOWN
+from raftnow.raft.proposals import CAPACITY
 from tests.portable.table import holding, raises
 from tests.portable.testbed import running
 

@@ -3,10 +3,10 @@
 These fixed values also run on MicroPython, where bool is not an int and `struct` truncates
 silently. tests/test_cluster_arguments.py draws random ones on CPython."""
 
-from firmware.cluster import Cluster
-from raft.database import set_command
-from raft.message import LEASE, LINEARIZABLE, STALE
-from raft.wire import COMMAND_MAX
+from raftnow.firmware.cluster import Cluster
+from raftnow.raft.database import set_command
+from raftnow.raft.message import LEASE, LINEARIZABLE, STALE
+from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.test_cluster import CALL_MS, Boards
 
 # Valid arguments for each public method that takes any.

@@ -1,6 +1,6 @@
 """The cluster's clock follows the leader's, although frames arrive late and crystals drift."""
 
-from firmware.cluster_clock import LATE_MS, ClusterClock, difference
+from raftnow.firmware.cluster_clock import LATE_MS, ClusterClock, difference
 
 _BEAT_MS = 50
 _WRAP_MS = 1 << 30

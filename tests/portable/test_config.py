@@ -1,7 +1,7 @@
 """A wrong config is refused, and the error names the setting."""
 
-from firmware.config import Config, ConfigError
-from raft.message import VOTER
+from raftnow.firmware.config import Config, ConfigError
+from raftnow.raft.message import VOTER
 from tests.portable.table import raises
 
 NODE = {

@@ -2,9 +2,9 @@
 
 from struct import pack
 
-from raft import entries, membership
-from raft.membership import MEMBERS_MAX, Configuration, change, decode
-from raft.message import (
+from raftnow.raft import entries, membership
+from raftnow.raft.membership import MEMBERS_MAX, Configuration, change, decode
+from raftnow.raft.message import (
     APPEND,
     CONFIGURATION,
     COUNTER_LIMIT,
@@ -16,7 +16,7 @@ from raft.message import (
     Message,
     identity,
 )
-from raft.wire import FREE_IN_APPEND
+from raftnow.raft.wire import FREE_IN_APPEND
 from tests.portable.table import led, raises, told
 
 

@@ -2,10 +2,10 @@
 
 import os
 
-from firmware.health import crashes
-from firmware.health.crashes import LOG, LOG_MAX, MANY, OLD_LOG, Crashes
+from raftnow.firmware.health import crashes
+from raftnow.firmware.health.crashes import LOG, LOG_MAX, MANY, OLD_LOG, Crashes
+from raftnow.tools.sim.memory_store import MemoryNumbers
 from tests.portable.folder import Folder
-from tools.sim.memory_store import MemoryNumbers
 
 POWER_ON, RESET, WATCHDOG, SOFT = 1, 2, 3, 5
 

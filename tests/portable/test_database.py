@@ -1,6 +1,6 @@
 """The database: every operation, every refusal, and the same bytes on both interpreters."""
 
-from raft.database import (
+from raftnow.raft.database import (
     BYTES_MAX,
     NAME_MAX,
     TEXT_MAX,
@@ -10,8 +10,8 @@ from raft.database import (
     delete_command,
     set_command,
 )
-from raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_A_NUMBER, OVERFLOW
-from raft.wire import COMMAND_MAX
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_A_NUMBER, OVERFLOW
+from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.table import holding, raises
 
 LOWEST = -0x80000000

@@ -1,8 +1,8 @@
 """Leader election (§5.2, §5.4.1; thesis 3.10, 4.2.3, 6.2, 9.6): one test a rule."""
 
-from raft.core import Raft
-from raft.database import Database, set_command
-from raft.message import (
+from raftnow.raft.core import Raft
+from raftnow.raft.database import Database, set_command
+from raftnow.raft.message import (
     CANDIDATE,
     FOLLOWER,
     GRANTED,
@@ -13,7 +13,7 @@ from raft.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raft.settings import Settings
+from raftnow.raft.settings import Settings
 from tests.portable.table import LONG_MS, Table, led, name, raises, told, voters_of
 
 

@@ -1,9 +1,9 @@
 """Frame numbers run out after 12 days, and encryption must not use one twice. So a board begins a
 new epoch before."""
 
-from collector.finder import Finder
-from raft.database import set_command
-from raft.message import COMMITTED, LEADER
+from raftnow.collector.finder import Finder
+from raftnow.raft.database import set_command
+from raftnow.raft.message import COMMITTED, LEADER
 from tests.portable.testbed import KEY, Radio, Testbed
 
 END_MS = 2**30

@@ -1,7 +1,7 @@
 """A PC can inject faults. They do what they should, and end by themselves."""
 
-from firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
-from raft.message import (
+from raftnow.firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
+from raftnow.raft.message import (
     ACCEPTED,
     BAD_ORDER,
     FAULT,

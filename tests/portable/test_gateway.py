@@ -1,12 +1,12 @@
 """One board serves the home's broker, and another one when it cannot."""
 
-from firmware.config_values import ConfigError
-from firmware.home.entities import identifier, level, place_of, typed
-from firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Gateway, Settings, read_status
-from firmware.home.mqtt import Client
-from firmware.radio.channels import Channels
-from raft.database import set_command
-from raft.message import BUSY, COMMITTED
+from raftnow.firmware.config_values import ConfigError
+from raftnow.firmware.home.entities import identifier, level, place_of, typed
+from raftnow.firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Gateway, Settings, read_status
+from raftnow.firmware.home.mqtt import Client
+from raftnow.firmware.radio.channels import Channels
+from raftnow.raft.database import set_command
+from raftnow.raft.message import BUSY, COMMITTED
 from tests.portable.broker import Broker, Router
 from tests.portable.table import raises
 from tests.portable.testbed import Testbed

@@ -1,7 +1,7 @@
 """The watchdog is fed while the loop works, a board with a broken radio restarts, and garbage is
 collected when nobody waits."""
 
-from firmware.health.housekeeping import HEALTHY_MS, Garbage, RadioCheck, Watchdog
+from raftnow.firmware.health.housekeeping import HEALTHY_MS, Garbage, RadioCheck, Watchdog
 
 
 class Hardware:

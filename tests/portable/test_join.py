@@ -1,6 +1,6 @@
 """New boards begin a cluster together (docs/protocol.md, "Joining")."""
 
-from raft.message import (
+from raftnow.raft.message import (
     HELLO,
     JOINED,
     NEW,

@@ -1,15 +1,15 @@
 """The journal on each of its stores: what was synced is never lost, and a record that a power cut
 has torn is not taken for damage."""
 
-from firmware.storage.journal import Journal
-from firmware.storage.store import JournalDamaged
-from raft.log import Log
-from raft.message import COMMAND, NOOP
-from raft.snapshot import Snapshot
-from raft.wire import COMMAND_MAX
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.raft.log import Log
+from raftnow.raft.message import COMMAND, NOOP
+from raftnow.raft.snapshot import Snapshot
+from raftnow.raft.wire import COMMAND_MAX
+from raftnow.tools.sim.memory_store import MemoryStore
 from tests.portable.backends import BACKENDS, Memory
 from tests.portable.table import raises
-from tools.sim.memory_store import MemoryStore
 
 
 def written(backend):

@@ -3,9 +3,9 @@
 The leader's clock and the followers' are the table's, so every moment is exact to the millisecond.
 """
 
-from raft.database import set_command
-from raft.membership import order
-from raft.message import (
+from raftnow.raft.database import set_command
+from raftnow.raft.membership import order
+from raftnow.raft.message import (
     ACK,
     COMMITTED,
     FOLLOWER,
@@ -22,7 +22,7 @@ from raft.message import (
     TRANSFER,
     VOTE_REQUEST,
 )
-from raft.settings import Settings
+from raftnow.raft.settings import Settings
 from tests.portable.table import LONG_MS, Member, Table, name, told
 
 PROMISE_MS = Settings().promise_ms

@@ -1,8 +1,8 @@
 """Each state has its own LED pattern: the number and the length of the flashes differ."""
 
-from firmware.led import PATTERNS, Led, is_on, pattern_of
-from raft.membership import Configuration
-from raft.message import (
+from raftnow.firmware.led import PATTERNS, Led, is_on, pattern_of
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import (
     CANDIDATE,
     FOLLOWER,
     LEADER,

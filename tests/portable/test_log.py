@@ -1,7 +1,7 @@
 """The log: indexes from 1, terms that never fall, up-to-date as §5.4.1 says."""
 
-from raft.log import Log
-from raft.message import COMMAND
+from raftnow.raft.log import Log
+from raftnow.raft.message import COMMAND
 
 
 def log_of(*terms):

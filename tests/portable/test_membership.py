@@ -1,10 +1,10 @@
 """Members, voters and learners (thesis 4; Ongaro 2015; rules 1 and 7): one test a rule."""
 
-from raft import member_timers, membership
-from raft.core import Busy
-from raft.database import set_command
-from raft.membership import Configuration, NotNow, change, decode, order
-from raft.message import (
+from raftnow.raft import member_timers, membership
+from raftnow.raft.core import Busy
+from raftnow.raft.database import set_command
+from raftnow.raft.membership import Configuration, NotNow, change, decode, order
+from raftnow.raft.message import (
     ACK,
     APPEND,
     CONFIGURATION,
@@ -24,7 +24,7 @@ from raft.message import (
     VOTER,
     identity,
 )
-from raft.settings import Settings
+from raftnow.raft.settings import Settings
 from tests.portable.table import LONG_MS, Table, led, name, raises, told
 
 

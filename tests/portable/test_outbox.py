@@ -1,8 +1,8 @@
 """Frames that the core wants to send: if there is no room for one more, the last one is dropped."""
 
-from raft import outbox
-from raft.message import ACK, EVERYONE, VOTE
-from raft.outbox import CAPACITY, Outbox
+from raftnow.raft import outbox
+from raftnow.raft.message import ACK, EVERYONE, VOTE
+from raftnow.raft.outbox import CAPACITY, Outbox
 
 
 def sent(box):

@@ -1,8 +1,9 @@
-"""The state machine of firmware/examples/lampplan.py keeps to the rules of docs/inside.md."""
+"""The state machine of examples/lampplan.py keeps to the rules of docs/inside.md."""
 
-from firmware.examples.lampplan import FORGET, TIMES_MAX, LampPlan, set_command
-from raft.message import BAD_COMMAND, COMMITTED, FULL
-from raft.wire import COMMAND_MAX
+from raftnow.firmware.examples.lampplan import FORGET, TIMES_MAX, LampPlan, set_command
+
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL
+from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.table import Table, raises
 
 

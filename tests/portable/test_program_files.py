@@ -4,13 +4,13 @@ import os
 import sys
 from hashlib import sha256
 
-from firmware.programs import program_files
-from firmware.programs.deploy import SPARE_KB
-from firmware.programs.program_files import FREE_IN_PIECE
-from firmware.storage.files import Files
+from raftnow.firmware.programs import program_files
+from raftnow.firmware.programs.deploy import SPARE_KB
+from raftnow.firmware.programs.program_files import FREE_IN_PIECE
+from raftnow.firmware.storage.files import Files
+from raftnow.tools.sim.rng import Rng
 from tests.portable.folder import Folder
 from tests.portable.table import raises
-from tools.sim.rng import Rng
 
 FILES = Files()
 _BLOCK = 4096
@@ -26,7 +26,7 @@ class Elsewhere(Folder):
             return super().__enter__()
         import vfs
 
-        from tools.sim.memory_flash import MemoryFlash
+        from raftnow.tools.sim.memory_flash import MemoryFlash
 
         self._back = os.getcwd()
         self.disk = MemoryFlash(16)

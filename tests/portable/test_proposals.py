@@ -1,7 +1,7 @@
 """Any board forwards a command to the leader, and it is applied once."""
 
-from raft.database import add_command, set_command
-from raft.message import (
+from raftnow.raft.database import add_command, set_command
+from raftnow.raft.message import (
     ACCEPTED,
     BAD_COMMAND,
     BUSY,
@@ -14,10 +14,10 @@ from raft.message import (
     OVERFLOW,
     SESSION_COMMAND,
 )
-from raft.proposals import CAPACITY
-from raft.sessions import SESSIONS_MAX, client_name, commands_entry, metadata_fence
-from raft.settings import Settings
-from raft.wire import COMMAND_MAX
+from raftnow.raft.proposals import CAPACITY
+from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry, metadata_fence
+from raftnow.raft.settings import Settings
+from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.table import LONG_MS, Table, told
 
 PC = 0xE1

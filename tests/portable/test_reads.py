@@ -1,7 +1,7 @@
 """Linearizable reads (§8; thesis 6.4): what is read is never older than the question."""
 
-from raft.database import set_command
-from raft.message import (
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
     ACK,
     BUSY,
     COMMITTED,
@@ -11,7 +11,7 @@ from raft.message import (
     NO_LEADER,
     READ_INDEX,
 )
-from raft.reads import CAPACITY, RESEND_MS
+from raftnow.raft.reads import CAPACITY, RESEND_MS
 from tests.portable.table import led, told
 
 

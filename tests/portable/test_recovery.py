@@ -1,16 +1,16 @@
 """A cluster is recovered without its majority, and then the lost boards return."""
 
-from firmware.config import Config
-from firmware.membership.recovery import MustRejoin
-from raft.database import set_command
-from raft.message import (
+from raftnow.firmware.config import Config
+from raftnow.firmware.membership.recovery import MustRejoin
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
     HELLO,
     LEADER,
     LEARNER,
     REMOVED,
 )
+from raftnow.tools.sim.memory_store import MemoryStore
 from tests.portable.testbed import QUICK, Testbed
-from tools.sim.memory_store import MemoryStore
 
 
 class Generations(Testbed):

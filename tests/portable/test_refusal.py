@@ -1,8 +1,8 @@
 """Rule 10: a board ignores what no correct member can have sent, and its log never grows beyond a
 limit."""
 
-from raft.database import set_command
-from raft.message import (
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
     ACK,
     APPEND,
     COMMAND,
@@ -14,7 +14,7 @@ from raft.message import (
     SUCCESS,
     VOTE_REQUEST,
 )
-from raft.settings import Settings
+from raftnow.raft.settings import Settings
 from tests.portable.table import Table, led, told
 
 

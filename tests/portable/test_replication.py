@@ -1,9 +1,9 @@
 """Log replication (§5.3) and the commit rule (§5.4.2): one test a rule."""
 
-from raft.core import Busy, NotLeader
-from raft.database import set_command
-from raft.membership import may_change
-from raft.message import (
+from raftnow.raft.core import Busy, NotLeader
+from raftnow.raft.database import set_command
+from raftnow.raft.membership import may_change
+from raftnow.raft.message import (
     ACK,
     APPEND,
     COMMAND,
@@ -14,7 +14,7 @@ from raft.message import (
     PROMISED,
     SUCCESS,
 )
-from raft.replication import advance_commit, on_append
+from raftnow.raft.replication import advance_commit, on_append
 from tests.portable.table import LONG_MS, Table, led, name, raises, told
 
 

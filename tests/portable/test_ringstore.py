@@ -1,13 +1,13 @@
 """The store on raw flash: power cuts, sectors that fail, and wear."""
 
-from firmware.storage.journal import Journal
-from firmware.storage.ringstore import RingStore
-from firmware.storage.store import JournalDamaged
-from raft.log import Log
-from raft.snapshot import Snapshot
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.raft.log import Log
+from raftnow.raft.snapshot import Snapshot
+from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, PowerCut
+from raftnow.tools.sim.rng import Rng
 from tests.portable.table import raises
-from tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, PowerCut
-from tools.sim.rng import Rng
 
 NO_SNAPSHOT = Snapshot(0, 0, b"")
 IMAGE = bytearray(8 * SECTOR)
@@ -400,7 +400,7 @@ def leave_undecided(chip, at):
 
 
 def test_an_undecided_bit_is_decided_at_the_next_start():
-    """Found by raftnow powercuts: a record was torn at one start, and complete at the next."""
+    """Found by make powercuts: a record was torn at one start, and complete at the next."""
     for place in ("record", "header"):
         for before, after in ((True, False), (False, True)):
             chip = flash()

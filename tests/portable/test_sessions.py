@@ -1,6 +1,6 @@
 """Client sessions: applied exactly once (thesis 6.3; rule 2). One test a rule."""
 
-from raft.message import (
+from raftnow.raft.message import (
     BAD_COMMAND,
     COMMITTED,
     COUNTER_LIMIT,
@@ -12,7 +12,7 @@ from raft.message import (
     SHARED,
     UNKNOWN,
 )
-from raft.sessions import (
+from raftnow.raft.sessions import (
     CLIENT_SIZE,
     HEAD_SIZE,
     SESSIONS_MAX,

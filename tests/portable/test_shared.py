@@ -1,8 +1,8 @@
 """The numbers that all boards share: channel, program and others (raft.sessions)."""
 
-from raft.core import Busy
-from raft.database import set_command
-from raft.settings import Settings
+from raftnow.raft.core import Busy
+from raftnow.raft.database import set_command
+from raftnow.raft.settings import Settings
 from tests.portable.table import led, raises
 
 FIRST = (6, 77, 0, 5, 2)

@@ -1,12 +1,12 @@
 """Snapshots (§7): they keep the log short, and bring boards up to date that are behind it."""
 
-from raft.core import Busy
-from raft.database import set_command
-from raft.message import APPEND, COMMAND, SNAPSHOT, SNAPSHOT_ACK, SUCCESS
-from raft.replication import on_append
-from raft.settings import Settings
-from raft.snapshot import Snapshot, image_digest, pack
-from raft.wire import FREE_IN_SNAPSHOT, HEADER_SIZE, TAG_SIZE
+from raftnow.raft.core import Busy
+from raftnow.raft.database import set_command
+from raftnow.raft.message import APPEND, COMMAND, SNAPSHOT, SNAPSHOT_ACK, SUCCESS
+from raftnow.raft.replication import on_append
+from raftnow.raft.settings import Settings
+from raftnow.raft.snapshot import Snapshot, image_digest, pack
+from raftnow.raft.wire import FREE_IN_SNAPSHOT, HEADER_SIZE, TAG_SIZE
 from tests.portable.table import Table, holding, led, name, raises, told
 from tests.portable.testbed import Testbed
 

@@ -1,14 +1,14 @@
 """Boards within reach of each other: real drivers, but the test controls radio, flash and time."""
 
-from firmware.config import Config
-from firmware.driver import Driver
-from firmware.faults import Faults
-from firmware.membership.peers import echo
-from firmware.radio.airtime import FAST
-from firmware.storage.journal import Journal
-from raft.auth import KeyRing, cluster_hash
-from raft.database import set_command
-from raft.message import (
+from raftnow.firmware.config import Config
+from raftnow.firmware.driver import Driver
+from raftnow.firmware.faults import Faults
+from raftnow.firmware.membership.peers import echo
+from raftnow.firmware.radio.airtime import FAST
+from raftnow.firmware.storage.journal import Journal
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
     COMMITTED,
     EVERYONE,
     FORWARD,
@@ -21,10 +21,10 @@ from raft.message import (
     SESSION_COMMAND,
     Message,
 )
-from raft.sessions import client_name
-from raft.wire import FRAME_MAX, Codec
+from raftnow.raft.sessions import client_name
+from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
 from tests.portable.table import told
-from tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
 
 KEY = b"0" * 16
 PC = 0xE5

@@ -5,12 +5,12 @@ import random
 
 import pytest
 
-from firmware.radio import airtime
-from raft.database import set_command
-from raft.message import COMMITTED
-from tools.sim.air import PROFILES, QUEUE_MAX, SLOT_US, Air, airtime_us
-from tools.sim.rates import MBITS, RATES
-from tools.sim.world import World
+from raftnow.firmware.radio import airtime
+from raftnow.raft.database import set_command
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.sim.air import PROFILES, QUEUE_MAX, SLOT_US, Air, airtime_us
+from raftnow.tools.sim.rates import MBITS, RATES
+from raftnow.tools.sim.world import World
 
 A, B, C, D, E = (b"\x02RAFT" + bytes([n]) for n in range(1, 6))
 DIFS_US = PROFILES["radio"].difs_us

@@ -3,13 +3,13 @@ them."""
 
 import os
 
-from collector.finder import Finder
-from firmware.radio.neighbours import Neighbours, decode
-from raft.auth import KeyRing, cluster_hash
-from raft.database import set_command
-from raft.message import ANNOUNCE, COMMITTED, DISCOVER, Message
-from raft.wire import Codec
-from tools.sim.world import CLUSTER, KEY_HEX, OUTSIDER, World
+from raftnow.collector.finder import Finder
+from raftnow.firmware.radio.neighbours import Neighbours, decode
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.database import set_command
+from raftnow.raft.message import ANNOUNCE, COMMITTED, DISCOVER, Message
+from raftnow.raft.wire import Codec
+from raftnow.tools.sim.world import CLUSTER, KEY_HEX, OUTSIDER, World
 
 KEY = bytes.fromhex(KEY_HEX)
 

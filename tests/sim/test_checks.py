@@ -8,14 +8,14 @@ from multiprocessing.pool import ThreadPool
 
 import pytest
 
-from firmware.driver import Driver
-from firmware.membership.peers import Peers
-from raft import acks, core, election, replication, sessions, snapshot
-from raft.core import Raft
-from raft.database import Database, set_command
-from raft.log import Log
-from raft.membership import Configuration
-from raft.message import (
+from raftnow.firmware.driver import Driver
+from raftnow.firmware.membership.peers import Peers
+from raftnow.raft import acks, core, election, replication, sessions, snapshot
+from raftnow.raft.core import Raft
+from raftnow.raft.database import Database, set_command
+from raftnow.raft.log import Log
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import (
     APPEND,
     CANDIDATE,
     COMMITTED,
@@ -30,16 +30,16 @@ from raft.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raft.proposals import Proposals
-from raft.sessions import Sessions
-from raft.state import State
+from raftnow.raft.proposals import Proposals
+from raftnow.raft.sessions import Sessions
+from raftnow.raft.state import State
+from raftnow.tools.sim import campaign
+from raftnow.tools.sim.campaign import fuzz
+from raftnow.tools.sim.checks import Checks, Violation
+from raftnow.tools.sim.faults import Faults, settle
+from raftnow.tools.sim.histories import LINEARIZABILITY, judge
+from raftnow.tools.sim.world import World
 from tests.sim.test_sim import led, printed, write
-from tools.sim import campaign
-from tools.sim.campaign import fuzz
-from tools.sim.checks import Checks, Violation
-from tools.sim.faults import Faults, settle
-from tools.sim.histories import LINEARIZABILITY, judge
-from tools.sim.world import World
 
 
 def swarm(boards, seeds=range(1, 60), settings=None):

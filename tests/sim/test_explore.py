@@ -1,4 +1,4 @@
-"""tools.sim.explore: a state contains everything about a core, and known bugs are found."""
+"""rigs.explore: a state contains everything about a core, and known bugs are found."""
 
 import json
 from itertools import combinations_with_replacement, product
@@ -7,13 +7,13 @@ from random import Random
 import pytest
 from typer.testing import CliRunner
 
-from raft import core, election, replication
-from raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBODY, VOTE_REQUEST
-from raft.wire import FREE_IN_APPEND
-from tools.cli import main as cli
-from tools.sim.explore import model
-from tools.sim.explore.model import Model, dump, load
-from tools.sim.explore.search import explore
+from raftnow.raft import core, election, replication
+from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBODY, VOTE_REQUEST
+from raftnow.raft.wire import FREE_IN_APPEND
+from raftnow.tools.cli import main as cli
+from rigs.explore import model
+from rigs.explore.model import Model, dump, load
+from rigs.explore.search import explore
 
 
 def run(budget, **options):

@@ -1,11 +1,11 @@
 """The answers to all clients of the simulator are checked together."""
 
-from raft.database import add_command, cas_command, delete_command, set_command
-from raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE
-from tools.sim import campaign
-from tools.sim.faults import settle
-from tools.sim.histories import LINEARIZABILITY, history_of, judge
-from tools.sim.world import World
+from raftnow.raft.database import add_command, cas_command, delete_command, set_command
+from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE
+from raftnow.tools.sim import campaign
+from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.histories import LINEARIZABILITY, history_of, judge
+from raftnow.tools.sim.world import World
 
 
 def led(**options):

@@ -3,13 +3,12 @@
 import re
 
 import pytest
-from typer.testing import CliRunner
 
-from tools.build import ROOT
-from tools.cli import main as cli
-from tools.sim.mutants import campaign
-from tools.sim.mutants.catalogue import CatalogueError, catalogue
-from tools.sim.scenario import found
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.mutants import CatalogueError
+from rigs import scenarios
+from rigs.mutants import campaign
+from rigs.mutants.campaign import catalogue
 
 HEAD = """== %s
 source: here
@@ -31,11 +30,12 @@ ENDLESS = """raft/state.py
 
 
 @pytest.fixture
-def given(monkeypatch):
+def given(monkeypatch, tmp_path):
     """A function that replaces the catalogue by a text."""
 
     def give(text):
-        monkeypatch.setattr(campaign, "catalogue", lambda: catalogue(text))
+        (tmp_path / "catalogue.txt").write_text(text)
+        monkeypatch.setattr(campaign, "CATALOGUES", [tmp_path / "catalogue.txt"])
 
     return give
 
@@ -62,13 +62,7 @@ def test_each_killer_exists(mutant):
             text = (ROOT / "tests" / "portable" / (module + ".py")).read_text()
             assert "\ndef %s()" % test in text, killer
         else:
-            assert kind == "seeds" if colon else found(killer).is_relative_to(ROOT), killer
-
-
-def test_without_the_tests_it_says_where_they_are(monkeypatch, tmp_path):
-    monkeypatch.setattr(campaign, "ROOT", tmp_path)
-    done = CliRunner().invoke(cli.app, ["mutants"])
-    assert done.exit_code == 1 and "clone its sources" in done.output
+            assert kind == "seeds" if colon else scenarios.named(killer), killer
 
 
 def test_a_mutant_of_the_catalogue_is_killed_by_its_scenario():
@@ -118,13 +112,15 @@ SHAPE = "txt:1: a mutant needs a name, source, killers, a file"
         (SOUND + "\n" + SOUND, "txt:8: there are two mutants 'a'"),
     ],
 )
-def test_a_catalogue_that_is_wrong_names_its_line(text, what):
+def test_a_catalogue_that_is_wrong_names_its_line(given, text, what):
+    given(text)
     with pytest.raises(CatalogueError, match=re.escape(what)):
-        catalogue(text)
+        catalogue()
 
 
 @pytest.mark.parametrize("change", ["-nowhere\n+x\n", "-\n+x\n", "+x = 1\n"])
-def test_old_lines_must_be_in_the_file_exactly_once(change):
-    (mutant,) = catalogue(HEAD % ("a", "first_start") + "raft/log.py\n" + change)
+def test_old_lines_must_be_in_the_file_exactly_once(given, change):
+    given(HEAD % ("a", "first_start") + "raft/log.py\n" + change)
+    (mutant,) = catalogue()
     with pytest.raises(CatalogueError, match=r"txt:1: mutant 'a': its old lines are \d+ times in"):
         mutant.texts()

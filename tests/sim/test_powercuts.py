@@ -1,9 +1,9 @@
-"""`raftnow powercuts`: a short run, and that it notices a wrong store."""
+"""`make powercuts`: a short run, and that it notices a wrong store."""
 
 import pytest
 
-from firmware.storage.ringstore import RingStore
-from tools.sim import powercuts
+from raftnow.firmware.storage.ringstore import RingStore
+from rigs import powercuts
 
 
 def test_a_short_run():

@@ -3,10 +3,10 @@ one."""
 
 import pytest
 
-from raft.core import Busy
-from raft.message import ORDER_RUN
-from tools.boards import program
-from tools.sim.world import World
+from raftnow.raft.core import Busy
+from raftnow.raft.message import ORDER_RUN
+from raftnow.tools.boards import program
+from raftnow.tools.sim.world import World
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
 ROOMS = "NAMES = %r\n" % [str(number) for number in range(2000)]

@@ -1,15 +1,15 @@
-"""`raftnow shrink`: a failing run becomes a short scenario, which breaks the same property."""
+"""`make shrink`: a failing run becomes a short scenario, which breaks the same property."""
 
 import pytest
 from typer.testing import CliRunner
 
-from raft.core import Raft
-from raft.log import Log
-from tools.cli import main as cli
-from tools.sim import campaign
-from tools.sim.scenario import Scenario, ScenarioError
-from tools.sim.scenario_runner import ScenarioRunner, run_line
-from tools.sim.shrink import NotShrunk, boards_line, shrink
+from raftnow.raft.core import Raft
+from raftnow.raft.log import Log
+from raftnow.tools.cli import main as cli
+from raftnow.tools.sim import campaign
+from raftnow.tools.sim.scenario import Scenario, ScenarioError
+from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
+from rigs.shrink import NotShrunk, boards_line, shrink
 
 BOARDS, SECONDS = 3, 5
 LIMIT_S = 8

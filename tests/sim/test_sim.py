@@ -8,21 +8,21 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from raft.database import set_command
-from raft.message import (
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
     COMMITTED,
     DISCOVER,
     FORWARD,
     UNKNOWN,
     VOTE_REQUEST,
 )
-from tools.bench.cluster import BenchCluster
-from tools.build import ROOT
-from tools.cli import main as cli
-from tools.sim import board as board_module
-from tools.sim import campaign
-from tools.sim.campaign import fuzz, run
-from tools.sim.world import World
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli import main as cli
+from raftnow.tools.sim import board as board_module
+from raftnow.tools.sim import campaign
+from raftnow.tools.sim.campaign import fuzz, run
+from raftnow.tools.sim.world import World
+from rigs.bench.cluster import BenchCluster
 
 
 def led(seed=1, boards=5, **options):
@@ -42,7 +42,9 @@ def write(world, me, index, value):
 
 
 def test_a_seed_gives_the_same_run_in_any_process():
-    code = "import json; from tools.sim.campaign import run; print(json.dumps(run(4, 5, 5)))"
+    code = (
+        "import json; from raftnow.tools.sim.campaign import run; print(json.dumps(run(4, 5, 5)))"
+    )
     hashes = {run(4, 5, 5)["hash"]}
     for hash_seed in ("1", "2"):
         done = subprocess.run(

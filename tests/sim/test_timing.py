@@ -2,11 +2,11 @@
 
 import itertools
 
-from raft.database import set_command
-from raft.message import ACK, COMMITTED
-from tools.bench.cluster import BenchCluster
-from tools.sim.timing import LOOPS, SECTORS, SLEEPS, SPINS, TABLE, TICK_US, Timing
-from tools.sim.world import World
+from raftnow.raft.database import set_command
+from raftnow.raft.message import ACK, COMMITTED
+from raftnow.tools.sim.timing import LOOPS, SECTORS, SLEEPS, SPINS, TABLE, TICK_US, Timing
+from raftnow.tools.sim.world import World
+from rigs.bench.cluster import BenchCluster
 
 
 def world(timing=None, seed=3):

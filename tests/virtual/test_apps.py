@@ -4,15 +4,15 @@ import re
 
 import pytest
 
-from host_ui.client.link import Link, clock_ms
-from raft.message import ACK, ORDER_MOVE, STALE, WEAR
+from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.raft.message import ACK, ORDER_MOVE, STALE, WEAR
+from raftnow.tools.boards.provision import logs
+from raftnow.tools.boards.status import look
+from raftnow.tools.build import ROOT, modules, start_files
+from rigs.virtual.cluster import VirtualCluster
 from tests.virtual.test_virtual_boards import eventually
-from tools.boards.provision import logs
-from tools.boards.status import look
-from tools.build import ROOT, modules, start_files
-from tools.virtual.cluster import VirtualCluster
 
-EXAMPLES = ROOT / "firmware" / "examples"
+EXAMPLES = ROOT / "examples"
 KEPT = {"snapshot_entries": 4, "keep_entries": 1}
 # Printed on the console, as a test cannot read a fake pin.
 REPORTS = """
@@ -179,7 +179,7 @@ def test_a_program_that_raises_is_started_again():
             console = running.wait_for(node, "started again in 2 s")
             assert 'File "app.py", line 2, in main' in console
             assert "app.py line 2: ValueError: a place has a number of 0 to 65535" in console
-        assert re.search(r'File "firmware/cluster.py", line \d+, in set', console)
+        assert re.search(r'File "raftnow/firmware/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1
         log = logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
@@ -359,7 +359,7 @@ async def main(cluster):
 
 
 HOARDS = """
-import asyncio, raft.message
+import asyncio, raftnow.raft.message
 async def main(cluster):
     while await cluster.get(0, 0) != cluster.me:
         await asyncio.sleep(0.01)
@@ -405,7 +405,7 @@ def test_a_program_that_takes_the_memory_of_wifi_for_good_is_left_out():
 
 JOINS = """
 import asyncio, network
-from raft.message import STALE
+from raftnow.raft.message import STALE
 async def main(cluster):
     wlan = network.WLAN(network.STA_IF)
     while cluster.me == 1:

@@ -11,9 +11,9 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from firmware.storage.ringstore import RingStore
-from host_ui.client.link import Link, LinkError
-from raft.message import (
+from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.raft.message import (
     LEARNER,
     MEMBERS,
     ORDER_PROMOTE,
@@ -22,14 +22,14 @@ from raft.message import (
     SNAPSHOT,
     VOTER,
 )
-from tools.boards import partitions
-from tools.build import ROOT
-from tools.cli import main as cli
-from tools.sim.memory_flash import MemoryFlash
-from tools.virtual import nor
-from tools.virtual.cluster import VirtualCluster
+from raftnow.tools.boards import partitions
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli import main as cli
+from raftnow.tools.sim.memory_flash import MemoryFlash
+from rigs.virtual import nor
+from rigs.virtual.cluster import VirtualCluster
 
-RAFTNOW = [sys.executable, "-m", "tools.cli.main"]
+RAFTNOW = [sys.executable, "-m", "raftnow"]
 
 
 @pytest.fixture(scope="module")

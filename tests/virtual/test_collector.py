@@ -6,16 +6,16 @@ import time
 
 import pytest
 
-from collector import protocol
-from collector.relay import Collector
-from collector.serial import unwrap, wrap
-from host_ui.client import bridge
-from host_ui.client.link import Link, clock_ms
-from host_ui.client.subscription import Subscription
-from raft.auth import KeyRing
-from raft.message import APPEND, ORDER, ORDER_MOVE
-from tools.build import modules, start_files
-from tools.virtual.cluster import VirtualCluster, free_port
+from raftnow.collector import protocol
+from raftnow.collector.relay import Collector
+from raftnow.collector.serial import unwrap, wrap
+from raftnow.host_ui.client import bridge
+from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.subscription import Subscription
+from raftnow.raft.auth import KeyRing
+from raftnow.raft.message import APPEND, ORDER, ORDER_MOVE
+from raftnow.tools.build import modules, start_files
+from rigs.virtual.cluster import VirtualCluster, free_port
 
 KEY = b"a key of the tests, 32 bytes...."
 DISCOVERY_KEY = KeyRing(KEY).discovery_key(0)

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tools.virtual.boards import VirtualBoards
+from rigs.virtual.boards import VirtualBoards
 
-HEAP_RATIO = 3  # as in tools/virtual/fakes/_chip.py
+HEAP_RATIO = 3  # as in rigs/virtual/fakes/_chip.py
 RADIO = (
     "import network, espnow, time, errno, machine, esp32",
     "BC=b'\\xff'*6; L=[]",

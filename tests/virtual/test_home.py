@@ -4,11 +4,11 @@ import shutil
 
 import pytest
 
-from host_ui.client.link import Link
-from raft.message import HOME, STALE
-from tools.boards import status
-from tools.virtual.cluster import VirtualCluster
-from tools.virtual.home import Broker, Person, until
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import HOME, STALE
+from raftnow.tools.boards import status
+from rigs.virtual.cluster import VirtualCluster
+from rigs.virtual.home import Broker, Person, until
 
 HAS_BROKER = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
 pytestmark = pytest.mark.skipif(not HAS_BROKER, reason="needs the broker mosquitto")

@@ -4,11 +4,11 @@ import shutil
 
 import pytest
 
-from host_ui.client.link import Link
-from tools.boards import BoardError, patch, provision
-from tools.boards.serial import Board
-from tools.build import FOLDERS, ROOT, modules
-from tools.virtual.cluster import VirtualCluster
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.boards import BoardError, patch, provision
+from raftnow.tools.boards.serial import Board
+from raftnow.tools.build import FOLDERS, ROOT, modules
+from rigs.virtual.cluster import VirtualCluster
 
 NODES = (1, 2, 3)
 

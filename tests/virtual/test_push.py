@@ -7,16 +7,16 @@ from hashlib import sha256
 import pytest
 from typer.testing import CliRunner
 
-from firmware.programs.program_files import number_of
-from host_ui.client.client import Client
-from host_ui.client.link import Link
-from raft.message import ORDER, ORDER_RUN, PIECE
+from raftnow.firmware.programs.program_files import number_of
+from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import ORDER, ORDER_RUN, PIECE
+from raftnow.tools.boards.program import Program
+from raftnow.tools.boards.program import push as send
+from raftnow.tools.cli import programs
+from raftnow.tools.cli.main import app
+from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.virtual.test_virtual_boards import eventually
-from tools.boards.program import Program
-from tools.boards.program import push as send
-from tools.cli import programs
-from tools.cli.main import app
-from tools.virtual.cluster import COLLECTOR, VirtualCluster
 
 FIRST = """
 import asyncio

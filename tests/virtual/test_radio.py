@@ -9,13 +9,13 @@ from contextlib import contextmanager
 
 import pytest
 
-from host_ui.client.link import Link
-from raft.message import COUNTS, EVERYONE, STALE
-from tools.build import modules
-from tools.sim.air import airtime_us
-from tools.virtual import airlink
-from tools.virtual.boards import VirtualBoards
-from tools.virtual.cluster import VirtualCluster
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import COUNTS, EVERYONE, STALE
+from raftnow.tools.build import modules
+from raftnow.tools.sim.air import airtime_us
+from rigs.virtual import airlink
+from rigs.virtual.boards import VirtualBoards
+from rigs.virtual.cluster import VirtualCluster
 
 FRAME = "f=memoryview(bytes(40))"
 LONG = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
@@ -32,7 +32,12 @@ def start(boards, name, **options):
     boards.add(name, modules=modules(), **options)
     boards.start(name)
     boards.wait_for(name, ">>> ")
-    for line in ("import time", "from firmware.radio.espnow import Radio", "r=Radio(6)", FRAME):
+    for line in (
+        "import time",
+        "from raftnow.firmware.radio.espnow import Radio",
+        "r=Radio(6)",
+        FRAME,
+    ):
         boards.ask(name, line)
 
 

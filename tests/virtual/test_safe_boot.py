@@ -6,11 +6,11 @@ import time
 
 import pytest
 
-from firmware.health.crashes import LOG, MANY, OLD_LOG
-from host_ui.client.cluster import Cluster
-from tools.build import ROOT, compiled, modules, start_files
-from tools.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
-from tools.virtual.cluster import free_port
+from raftnow.firmware.health.crashes import LOG, MANY, OLD_LOG
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.tools.build import ROOT, compiled, modules, start_files
+from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
+from rigs.virtual.cluster import free_port
 
 FILL = """
 n = 0
@@ -40,7 +40,8 @@ def add(boards, planted=None, files=None, **settings):
 def frozen(planted=None):
     """All modules of the firmware. `planted`, {"raft/core.py": source}, replaces some of them."""
     return modules() | {
-        path: compiled(path, text.encode()) for path, text in (planted or {}).items()
+        "raftnow/" + path: compiled("raftnow/" + path, text.encode())
+        for path, text in (planted or {}).items()
     }
 
 
@@ -200,7 +201,10 @@ def test_the_config_says_where_the_button_is(boards):
         "ESP32C5 module with ESP32C5": 28,
     }
     for name, pin in names.items():
-        asked = "from firmware.health.supervisor import default_button; default_button(%r)" % name
+        asked = (
+            "from raftnow.firmware.health.supervisor import default_button; default_button(%r)"
+            % name
+        )
         told = boards.ask("board", asked)
         assert told == "%d\n" % pin, name
 

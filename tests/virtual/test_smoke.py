@@ -1,12 +1,58 @@
-"""The smoke test can fail. `.ci/wheel` shows that it passes."""
+"""One cluster on real MicroPython: write, lose the leader, cut all power, read everything back."""
+
+from pathlib import Path
 
 import pytest
 
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import DONE
+from raftnow.tools.build import ROOT
+from rigs.virtual.cluster import VirtualCluster
 from tests.broken import ENTRIES_ARE_KEPT, without
-from tools.virtual import smoke
+
+WRITES = 40  # each to its own key, so that a lost one is noticed
+WAIT_S = 120  # only a failing test waits this long
 
 
-def test_smoke_fails_without_the_journal(tmp_path, monkeypatch):
-    monkeypatch.setattr(smoke, "EQUAL_S", 3)
-    with pytest.raises(smoke.SmokeFailed, match="lost 40 of 40"):
-        smoke.run(root=without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path))
+def test_acknowledged_writes_survive_failover_and_a_power_cut():
+    assert lost_writes(ROOT) == [0]
+
+
+def test_firmware_that_saves_no_entries_loses_every_write(tmp_path):
+    assert lost_writes(without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path)) == [WRITES]
+
+
+def lost_writes(root: Path) -> list[int]:
+    """Run the firmware in `root`; return the distinct numbers of writes that the nodes lost."""
+    with VirtualCluster("smoke", root=root) as running:
+        nodes = running.cluster.nodes
+        with Link.to(running.cluster) as link:
+            write(link, range(WRITES // 2))
+            leader = link.wait_leader(WAIT_S)
+            running.kill(leader)
+            link.wait_leader(WAIT_S, other_than=leader)
+            write(link, range(WRITES // 2, WRITES))
+            running.start(leader)
+            assert [missing(link, node) for node in nodes] == [0] * len(nodes)
+        for node in nodes:
+            running.kill(node)
+        with Link.to(running.cluster) as link:
+            for node in nodes:
+                running.start(node)
+            return sorted({missing(link, node) for node in nodes})
+
+
+def write(link: Link, keys: range) -> None:
+    for key in keys:
+        # A busy host may starve the nodes into an election. Repeating a `set` is harmless.
+        assert any(link.set(None, key, 1000 + key, WAIT_S).state == DONE for _ in range(10))
+
+
+def missing(link: Link, node: int) -> int:
+    """Return how many writes a linearizable read through `node` lacks."""
+    for _ in range(10):
+        link.wait_leader(WAIT_S)
+        values = link.read(node, WAIT_S).values
+        if values is not None:
+            return sum(values.get(key) != 1000 + key for key in range(WRITES))
+    pytest.fail("node %d does not answer" % node)

@@ -5,14 +5,14 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from host_ui.client.faults import ORDERS
-from host_ui.client.requests import DONE, REFUSED, UNSURE, Command, Reading
-from raft.message import COMMITTED, MISMATCH, REJECTED, STALE, UNKNOWN
+from raftnow.host_ui.client.faults import ORDERS
+from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE, Command, Reading
+from raftnow.raft.message import COMMITTED, MISMATCH, REJECTED, STALE, UNKNOWN
+from raftnow.tools.cli import main as cli
+from rigs.virtual.soak import soak
+from rigs.virtual.soak.clients import Notes
+from rigs.virtual.soak.nemesis import FAULTS, schedule
 from tests.broken import ENTRIES_ARE_KEPT, without
-from tools.cli import main as cli
-from tools.virtual.soak import soak
-from tools.virtual.soak.clients import Notes
-from tools.virtual.soak.nemesis import FAULTS, schedule
 
 POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
 

@@ -17,8 +17,8 @@ import time
 
 import pytest
 
-from tools.build import ROOT
-from tools.virtual.boards import VirtualBoards
+from raftnow.tools.build import ROOT
+from rigs.virtual.boards import VirtualBoards
 
 TRANSCRIPTS = sorted((ROOT / "tests" / "golden").glob("*.txt"))
 MAC = "100100c40a25"  # of most

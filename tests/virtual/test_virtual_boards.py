@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
+from raftnow.tools.boards.partitions import JOURNAL
+from raftnow.tools.build import ROOT
+from rigs.virtual import image, nor
+from rigs.virtual.boards import VirtualBoardError, VirtualBoards
 from tests.virtual.test_fakes import HEAP_RATIO
-from tools.boards.partitions import JOURNAL
-from tools.build import ROOT
-from tools.virtual import image, nor
-from tools.virtual.boards import VirtualBoardError, VirtualBoards
 
 RADIO = """
 import espnow, network, time
@@ -259,7 +259,7 @@ def test_boards_hear_each_other_within_a_group_only(boards):
 def test_boards_end_with_the_process_that_started_them(tmp_path, ending):
     program = """
 import sys, time
-from tools.virtual.boards import VirtualBoards
+from rigs.virtual.boards import VirtualBoards
 boards = VirtualBoards(%r)
 for name in ("busy", "idle"):
     boards.add(name, files={"main.py": "while True: pass" if name == "busy" else ""})

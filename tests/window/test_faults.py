@@ -10,11 +10,11 @@ pytestmark = pytest.mark.usefixtures("qtbot")
 from PyQt6.QtCore import Qt  # noqa: E402
 from PyQt6.QtWidgets import QDialog, QMessageBox  # noqa: E402
 
-from host_ui.client.faults import KINDS, POWER  # noqa: E402
-from host_ui.model.active_faults import active_faults  # noqa: E402
-from host_ui.model.model import Model  # noqa: E402
-from host_ui.model.recording import FAULT  # noqa: E402
-from host_ui.window.keys import BOARD  # noqa: E402
+from raftnow.host_ui.client.faults import KINDS, POWER  # noqa: E402
+from raftnow.host_ui.model.active_faults import active_faults  # noqa: E402
+from raftnow.host_ui.model.model import Model  # noqa: E402
+from raftnow.host_ui.model.recording import FAULT  # noqa: E402
+from raftnow.host_ui.window.keys import BOARD  # noqa: E402
 
 
 class SimulatedBoards:

@@ -11,9 +11,9 @@ pytestmark = pytest.mark.usefixtures("qtbot")
 from PyQt6.QtGui import QKeySequence  # noqa: E402
 from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog  # noqa: E402
 
-from host_ui.client.link import clock_ms  # noqa: E402
-from host_ui.window import theme  # noqa: E402
-from host_ui.window.keys import PANELS  # noqa: E402
+from raftnow.host_ui.client.link import clock_ms  # noqa: E402
+from raftnow.host_ui.window import theme  # noqa: E402
+from raftnow.host_ui.window.keys import PANELS  # noqa: E402
 
 
 def at(window):

@@ -9,11 +9,11 @@ pytestmark = pytest.mark.usefixtures("qtbot")
 
 from PyQt6.QtCore import Qt  # noqa: E402
 
-from host_ui.model.lessons import LESSONS  # noqa: E402
-from host_ui.window.keys import LESSON  # noqa: E402
-from host_ui.window.window import Window  # noqa: E402
-from raft.message import LEADER  # noqa: E402
-from tools.sim.scenario import Scenario, found, perform  # noqa: E402
+from raftnow.host_ui.model.lessons import LESSONS  # noqa: E402
+from raftnow.host_ui.window.keys import LESSON  # noqa: E402
+from raftnow.host_ui.window.window import Window  # noqa: E402
+from raftnow.raft.message import LEADER  # noqa: E402
+from raftnow.tools.sim.scenario import Scenario, found, perform  # noqa: E402
 
 
 @pytest.mark.parametrize("name", LESSONS)

@@ -15,13 +15,13 @@ from PyQt6.QtCore import QPointF, QSettings, Qt  # noqa: E402
 from PyQt6.QtGui import QFontDatabase  # noqa: E402
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton  # noqa: E402
 
-from host_ui.client.client import HeardFrame  # noqa: E402
-from host_ui.model.recording import Writer  # noqa: E402
-from host_ui.model.timeline import Live, load_history  # noqa: E402
-from host_ui.window import events, theme  # noqa: E402
-from host_ui.window.docks import is_seen  # noqa: E402
-from host_ui.window.keys import PANELS  # noqa: E402
-from host_ui.window.preferences import Preferences  # noqa: E402
+from raftnow.host_ui.client.client import HeardFrame  # noqa: E402
+from raftnow.host_ui.model.recording import Writer  # noqa: E402
+from raftnow.host_ui.model.timeline import Live, load_history  # noqa: E402
+from raftnow.host_ui.window import events, theme  # noqa: E402
+from raftnow.host_ui.window.docks import is_seen  # noqa: E402
+from raftnow.host_ui.window.keys import PANELS  # noqa: E402
+from raftnow.host_ui.window.preferences import Preferences  # noqa: E402
 from tests.random_recording import CLUSTER, RandomRecording  # noqa: E402
 
 LEFT = Qt.MouseButton.LeftButton

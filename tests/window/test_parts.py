@@ -8,7 +8,7 @@ pytestmark = pytest.mark.usefixtures("qtbot")
 
 from PyQt6.QtCore import Qt  # noqa: E402
 
-from tools.demo.demo import Demo  # noqa: E402
+from raftnow.tools.demo.demo import Demo  # noqa: E402
 
 LEFT, SHIFT = Qt.MouseButton.LeftButton, Qt.KeyboardModifier.ShiftModifier
 ALL_PARTS = b"""

@@ -12,14 +12,14 @@ pytestmark = pytest.mark.usefixtures("qtbot")
 from PyQt6.QtCore import QPointF  # noqa: E402
 from PyQt6.QtGui import QFontMetricsF, QImage, QPainter  # noqa: E402
 
-from host_ui.model.board_state import BoardState  # noqa: E402
-from host_ui.model.events import Mark  # noqa: E402
-from host_ui.model.model import Model  # noqa: E402
-from host_ui.window import theme  # noqa: E402
-from host_ui.window.moving_marks import MARKS_MAX, MOVING_MS, SIGNS, MovingMarks  # noqa: E402
-from host_ui.window.picture import Picture  # noqa: E402
-from raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, VOTE_REQUEST  # noqa: E402
-from tools.demo.demo import Demo  # noqa: E402
+from raftnow.host_ui.model.board_state import BoardState  # noqa: E402
+from raftnow.host_ui.model.events import Mark  # noqa: E402
+from raftnow.host_ui.model.model import Model  # noqa: E402
+from raftnow.host_ui.window import theme  # noqa: E402
+from raftnow.host_ui.window.moving_marks import MARKS_MAX, MOVING_MS, SIGNS, MovingMarks  # noqa: E402
+from raftnow.host_ui.window.picture import Picture  # noqa: E402
+from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, VOTE_REQUEST  # noqa: E402
+from raftnow.tools.demo.demo import Demo  # noqa: E402
 
 
 class Reader(QPainter):

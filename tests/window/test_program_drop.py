@@ -10,8 +10,8 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl  # noqa: E402
 from PyQt6.QtGui import QDropEvent  # noqa: E402
 from PyQt6.QtWidgets import QToolTip  # noqa: E402
 
-from tools.cli.view import load  # noqa: E402
-from tools.demo.demo import Demo  # noqa: E402
+from raftnow.tools.cli.view import load  # noqa: E402
+from raftnow.tools.demo.demo import Demo  # noqa: E402
 
 
 def drop(window, path):

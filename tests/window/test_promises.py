@@ -3,8 +3,8 @@
 
 import pytest
 
-from raft.database import set_command
-from raft.message import COMMAND
+from raftnow.raft.database import set_command
+from raftnow.raft.message import COMMAND
 from tests.fake_cluster import FakeCluster
 from tests.model.test_judge import Story, appends, applied
 from tests.window.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401

@@ -14,14 +14,14 @@ import time
 import pytest
 from textual.events import AppBlur
 
-from host_ui.client.link import Link, clock_ms
-from host_ui.terminal import Terminal
-from host_ui.watch import Watch
+from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.terminal import Terminal
+from raftnow.host_ui.watch import Watch
+from raftnow.tools.build import ROOT
 from tests.fake_cluster import FakeCluster
 from tests.model.test_recording import Named
-from tools.build import ROOT
 
-RAFTNOW = [sys.executable, "-m", "tools.cli.main"]
+RAFTNOW = [sys.executable, "-m", "raftnow"]
 
 
 def lines(app):
@@ -181,6 +181,6 @@ def test_a_closed_pipe_is_no_error(cluster_file):
 
 def test_only_the_window_needs_qt():
     modules = [path.stem for path in (ROOT / "host_ui" / "model").glob("[a-z]*.py")]
-    code = "import sys, host_ui.watch, %s; sys.exit('PyQt6' in str(sys.modules))"
-    code %= ", ".join("host_ui.model." + name for name in modules)
+    code = "import sys, raftnow.host_ui.watch, %s; sys.exit('PyQt6' in str(sys.modules))"
+    code %= ", ".join("raftnow.host_ui.model." + name for name in modules)
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0

@@ -12,14 +12,14 @@ pytestmark = pytest.mark.usefixtures("qtbot")
 from PyQt6.QtCore import QPointF, Qt  # noqa: E402
 from PyQt6.QtWidgets import QFileDialog  # noqa: E402
 
-from host_ui.model.recording import Recording, Writer  # noqa: E402
-from host_ui.model.timeline import Replay, load_history  # noqa: E402
-from host_ui.window import theme  # noqa: E402
-from host_ui.window.window import Window  # noqa: E402
-from raft.message import FOLLOWER, LEADER  # noqa: E402
+from raftnow.host_ui.model.recording import Recording, Writer  # noqa: E402
+from raftnow.host_ui.model.timeline import Replay, load_history  # noqa: E402
+from raftnow.host_ui.window import theme  # noqa: E402
+from raftnow.host_ui.window.window import Window  # noqa: E402
+from raftnow.raft.message import FOLLOWER, LEADER  # noqa: E402
+from raftnow.tools.cli import main as cli  # noqa: E402
+from raftnow.tools.cli import view  # noqa: E402
 from tests.random_recording import state  # noqa: E402
-from tools.cli import main as cli  # noqa: E402
-from tools.cli import view  # noqa: E402
 
 Key = Qt.Key
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from host_ui.window.tour import STEPS, Tour
-from raft.database import set_command
-from tools.sim.recorder import Recorder
-from tools.sim.world import World
+from raftnow.host_ui.window.tour import STEPS, Tour
+from raftnow.raft.database import set_command
+from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.world import World
 
 
 class Faults:

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tools.build import ROOT
+from raftnow.tools.build import ROOT
 
 if sys.platform == "linux" and not os.environ.get("DISPLAY"):
     os.environ.setdefault("QT_QPA_PLATFORM", "offscreen")
@@ -21,17 +21,17 @@ pytest.importorskip("pytestqt", reason="the viewer's tests need pytest-qt")
 from PyQt6.QtCore import Qt  # noqa: E402
 from PyQt6.QtWidgets import QApplication, QMessageBox  # noqa: E402
 
-from collector import protocol  # noqa: E402
-from host_ui.client import client as client_module  # noqa: E402
-from host_ui.client import link as link_module  # noqa: E402
-from host_ui.client.link import Link  # noqa: E402
-from host_ui.window import theme  # noqa: E402
-from host_ui.window.status import Status  # noqa: E402
-from host_ui.window.tables import FACTS  # noqa: E402
-from host_ui.window.window import Window  # noqa: E402
-from raft.auth import cluster_hash  # noqa: E402
+from raftnow.collector import protocol  # noqa: E402
+from raftnow.host_ui.client import client as client_module  # noqa: E402
+from raftnow.host_ui.client import link as link_module  # noqa: E402
+from raftnow.host_ui.client.link import Link  # noqa: E402
+from raftnow.host_ui.window import theme  # noqa: E402
+from raftnow.host_ui.window.status import Status  # noqa: E402
+from raftnow.host_ui.window.tables import FACTS  # noqa: E402
+from raftnow.host_ui.window.window import Window  # noqa: E402
+from raftnow.raft.auth import cluster_hash  # noqa: E402
+from raftnow.tools.sim.scenario import perform  # noqa: E402
 from tests.fake_cluster import FakeCluster  # noqa: E402
-from tools.sim.scenario import perform  # noqa: E402
 
 
 @pytest.fixture
@@ -345,8 +345,8 @@ def test_after_a_delay_the_window_does_not_call_boards_silent(window, qtbot):
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
     code = (
-        "print('up', flush=True); import sys; from host_ui.client.cluster import Cluster;"
-        "from host_ui.window import app;"
+        "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster import Cluster;"
+        "from raftnow.host_ui.window import app;"
         f"sys.exit(app.run(Cluster('test', {cluster.key!r}, [1], port={cluster.port})))"
     )
     child = subprocess.Popen(

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tools.build import ROOT
-from tools.demo.running_demo import CLUSTER_FILE, is_running
+from raftnow.tools.build import ROOT
+from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 pytest.importorskip("PyQt6.QtWidgets", reason="the window needs PyQt6", exc_type=ImportError)
 pytestmark = pytest.mark.skipif(
@@ -21,7 +21,7 @@ ENVIRONMENT = {key: value for key, value in os.environ.items() if key != "QT_QPA
 
 PICTURE = """
 import pathlib, sys
-from tools.bench.pictures import photograph, window_of, write
+from rigs.docs.pictures import photograph, window_of, write
 with window_of() as (_, window):
     write(window, 2, 34)
     photograph(window, pathlib.Path(sys.argv[1]))
@@ -45,8 +45,8 @@ def test_a_change_typed_into_the_form_is_seen_in_all_columns(tmp_path):
 USER = """
 import os, signal, sys
 from PyQt6.QtCore import QTimer
-from host_ui.window import app
-from tools.cli import main
+from raftnow.host_ui.window import app
+from raftnow.tools.cli import main
 
 how = sys.argv.pop()
 shown = app.Window.showEvent

@@ -28,8 +28,10 @@ A running cluster:
 
 from collections.abc import Iterator
 
+from raftnow.host_ui.client.errors import UserError
 
-class BoardError(Exception):
+
+class BoardError(UserError):
     """An error that a user can solve; the text says how."""
 
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 from esptool.bin_image import ELFSection, LoadFirmwareImage
 
-from tools.boards import ImageError
-from tools.boards.images import KINDS
+from raftnow.tools.boards import ImageError
+from raftnow.tools.boards.images import KINDS
 
 _DAMAGED = "the application in this image is damaged"
 

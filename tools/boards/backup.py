@@ -8,11 +8,11 @@ A value is a number or a text. People may edit a backup.
 import json
 import time
 
-from host_ui.client.database import change_text, read_place
-from host_ui.client.files import open_private, read_text
-from host_ui.client.requests import DONE
-from raft.database import delete_command, set_command
-from tools.boards import BoardError
+from raftnow.host_ui.client.database import change_text, read_place
+from raftnow.host_ui.client.files import open_private, read_text
+from raftnow.host_ui.client.requests import DONE
+from raftnow.raft.database import delete_command, set_command
+from raftnow.tools.boards import BoardError
 
 READ_S = 10
 READS = 3  # if the database changes while we read it, we try again, at most so often

@@ -12,9 +12,9 @@ from esptool import loader
 from esptool.logger import log
 from esptool.util import flash_size_bytes
 
-from tools.boards import BoardError, images, partitions
-from tools.boards.partitions import TABLE_ADDRESS
-from tools.boards.serial import NotRunning, gone, why_not
+from raftnow.tools.boards import BoardError, images, partitions
+from raftnow.tools.boards.partitions import TABLE_ADDRESS
+from raftnow.tools.boards.serial import NotRunning, gone, why_not
 
 # esptool prepares a text about each packet, also when nobody reads it.
 loader.HexFormatter.__str__ = lambda self: ""

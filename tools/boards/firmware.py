@@ -9,10 +9,10 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from tools import build
-from tools.boards import images, partitions
-from tools.boards.freeze import freeze
-from tools.boards.images import KINDS, Image
+from raftnow.tools import build
+from raftnow.tools.boards import images, partitions
+from raftnow.tools.boards.freeze import freeze
+from raftnow.tools.boards.images import KINDS, Image
 
 # MicroPython calls `setup` on the first start of a blank board, to make the file system.
 BLANK = """
@@ -27,8 +27,8 @@ def setup():
 
 
 def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> Image:
-    """An `official` image with `modules` frozen into it, {"raft/core.py": its .mpy file}. By
-    default, these are all modules for boards (tools.build.modules). Its `data` is the whole file
+    """An `official` image with `modules` frozen into it, {"raftnow/raft/core.py": its .mpy file}.
+    By default, these are all modules for boards (tools.build.modules). Its `data` is the whole file
     for a blank board. Raises ImageError."""
     kind, (start, application) = official.kind, official.application
     begin = {"inisetup.py": build.compiled("inisetup.py", BLANK.encode())}

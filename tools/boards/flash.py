@@ -16,16 +16,16 @@ import threading
 import time
 from multiprocessing.pool import ThreadPool
 
-from firmware.config import Config, ConfigError
-from firmware.radio.airtime import FARTHEST
-from host_ui.client import files
-from host_ui.client.cluster import BoardEntry, Cluster, ClusterError
-from raft.message import FIRST_PC
-from tools import build
-from tools.boards import BoardError, images, provision
-from tools.boards.chip import Chip
-from tools.boards.firmware import firmware_image
-from tools.boards.serial import Board, NotRunning
+from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.radio.airtime import FARTHEST
+from raftnow.host_ui.client import files
+from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
+from raftnow.raft.message import FIRST_PC
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError, images, provision
+from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.firmware import firmware_image
+from raftnow.tools.boards.serial import Board, NotRunning
 
 NODE, COLLECTOR = "node", "collector"
 SAVED = "saved"  # beside the cluster file

@@ -11,8 +11,8 @@ import re
 import struct
 from collections.abc import Collection
 
-from tools.boards import ImageError
-from tools.boards.application import Application
+from raftnow.tools.boards import ImageError
+from raftnow.tools.boards.application import Application
 
 _PAGE = 0x10000  # Flash is mapped by pages.
 _STEP = 0x4000  # Constants grow by this, so that small changes of modules move nothing else.
@@ -26,8 +26,8 @@ _INTERNED = 25  # A shorter string constant is in a pool, as in MicroPython's ow
 
 def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     """Put `modules` into an official `application`; returns the new one. `modules`:
-    {"raft/core.py": its .mpy file}, each compiled with this path as its name. A module replaces the
-    one of MicroPython with the same name, which is then called "official_...".
+    {"raftnow/raft/core.py": its .mpy file}, each compiled with this path as its name. A module
+    replaces the one of MicroPython with the same name, which is then called "official_...".
 
     Raises ImageError if we do not know the application, ValueError if a module is not possible."""
     image = Application(application)

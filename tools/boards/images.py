@@ -14,8 +14,8 @@ import struct
 import urllib.request
 from typing import NamedTuple
 
-from tools.boards import BoardError, ImageError, partitions
-from tools.build import DATA
+from raftnow.tools.boards import BoardError, ImageError, partitions
+from raftnow.tools.build import DATA
 
 CACHE = DATA / "official"
 URL = "https://micropython.org/resources/firmware/"
@@ -104,16 +104,17 @@ def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
 
 def is_here(kind: Kind) -> bool:
     """True if `get` needs no network for the official image."""
-    path = _path(kind)
+    path = cache_path(kind)
     return path.exists() and _is_official(kind, path.read_bytes())
 
 
-def _path(kind):
+def cache_path(kind: Kind) -> pathlib.Path:
+    """Return the file in which the official image for `kind` is cached."""
     return CACHE / ("%s-%s.bin" % (kind.release, RELEASE))
 
 
 def _official(kind):
-    path = _path(kind)
+    path = cache_path(kind)
     if is_here(kind):
         return path.read_bytes()
     why = "what came is something else"  # a page of the hotel's Wi-Fi, for example

@@ -10,9 +10,9 @@ import pathlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from host_ui.client import files
-from tools.boards import BoardError, provision
-from tools.boards.serial import Board
+from raftnow.host_ui.client import files
+from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards.serial import Board
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
 FOLDER = "saved"  # the folder in which 'raftnow flash' saves files, too

@@ -10,14 +10,14 @@ import time
 
 import esp32
 
-from firmware.clock import Clock
-from firmware.config import Config
-from firmware.driver import Driver
-from firmware.radio.espnow import Radio, random_below
-from firmware.storage import ringstore
-from firmware.storage.journal import Journal
-from firmware.storage.store import Store
-from raft.message import APPEND, Message
+from raftnow.firmware.clock import Clock
+from raftnow.firmware.config import Config
+from raftnow.firmware.driver import Driver
+from raftnow.firmware.radio.espnow import Radio, random_below
+from raftnow.firmware.storage import ringstore
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.storage.store import Store
+from raftnow.raft.message import APPEND, Message
 
 _TIMES = 31  # measure so often, and take the median
 _ERASE = 6  # ioctl

@@ -6,15 +6,15 @@ from modulefinder import ModuleFinder
 from pathlib import Path
 from typing import NamedTuple
 
-from firmware.programs import patches
-from host_ui.client.link import Link
-from host_ui.client.requests import REFUSED
-from raft.message import FIRMWARE, ORDER_PATCH, ORDER_RESTART, STALE
-from tools import build
-from tools.boards import BoardError
-from tools.boards.program import Program, pack, push
-from tools.boards.source import check_size
-from tools.boards.update import rolling
+from raftnow.firmware.programs import patches
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import REFUSED
+from raftnow.raft.message import FIRMWARE, ORDER_PATCH, ORDER_RESTART, STALE
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.program import Program, pack, push
+from raftnow.tools.boards.source import check_size
+from raftnow.tools.boards.update import rolling
 
 # A patch may use 15 KB of heap. Our modules need 1.1 times their size there on average, and at most
 # 1.5 times if they have more than 1 KB.
@@ -75,7 +75,11 @@ def make(hashes: bytes, root: Path = build.ROOT) -> Program:
     """What boards whose firmware has these `hashes` lack of the sources in `root`; its number is 0
     if they lack nothing. Raises BoardError if that takes a cable."""
     known = {hashes[at : at + _HASH_SIZE] for at in range(0, len(hashes), _HASH_SIZE)}
-    changed = [path[1:] for path, one in build.source_hashes(root).items() if one not in known]
+    changed = [
+        path[1:].removeprefix("raftnow/")
+        for path, one in build.source_hashes(root).items()
+        if one not in known
+    ]
     if not changed:
         return Program("", b"", 0)
     modules = {patches.firmware_name(hashes): b""}
@@ -84,7 +88,8 @@ def make(hashes: bytes, root: Path = build.ROOT) -> Program:
         if path in needed or not path.startswith(("firmware/", "raft/")):
             raise BoardError(_CABLE % ("%s cannot be changed by radio" % path))
         try:
-            modules[path.removesuffix(".py")] = build.compiled(path, (root / path).read_bytes())
+            source = (root / path).read_bytes()
+            modules[path.removesuffix(".py")] = build.compiled("raftnow/" + path, source)
         except ValueError as error:
             raise BoardError("%s cannot be compiled: %s" % (path, error))
     try:
@@ -97,7 +102,8 @@ def make(hashes: bytes, root: Path = build.ROOT) -> Program:
 
 def needed_at_start(root: Path) -> set[str]:
     """The source files that boards load before a patch."""
-    finder = ModuleFinder([str(root)])
+    finder = ModuleFinder([])
+    finder.add_module("raftnow").__path__ = [str(root)]
     finder.run_script(str(root / "boot.py"))
     files = [module.__file__ for module in finder.modules.values() if module.__file__]
     return {str(Path(file).relative_to(root)) for file in files}

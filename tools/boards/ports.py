@@ -4,7 +4,7 @@ import json
 import pathlib
 from dataclasses import dataclass
 
-from tools.boards import BoardError
+from raftnow.tools.boards import BoardError
 
 _MAKERS = {
     0x303A: "Espressif",
@@ -46,7 +46,7 @@ def find():
 
 
 def _virtual(path):
-    """The Port of a virtual board: tools/virtual/process.py."""
+    """The Port of a virtual board: rigs/virtual/process.py."""
     return Port(str(path), chip=json.loads(path.with_name("settings.json").read_text())["mac"])
 
 

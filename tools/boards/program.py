@@ -6,12 +6,12 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from firmware.programs.program_files import FREE_IN_PIECE, PIECES_MAX, number_of
-from host_ui.client.link import Link
-from host_ui.client.programs import Push
-from tools import build
-from tools.boards import BoardError
-from tools.boards.source import check_program_size, checked, compiled
+from raftnow.firmware.programs.program_files import FREE_IN_PIECE, PIECES_MAX, number_of
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.programs import Push
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.source import check_program_size, checked, compiled
 
 PUSH_S = 120
 SOURCE_MAX = PIECES_MAX * FREE_IN_PIECE
@@ -107,6 +107,7 @@ def _check_imports(file, tree, modules):
 
 def _is_there(name, modules):
     top = name.split(".")[0]
-    if top in build.FOLDERS:
-        return (build.ROOT / (name.replace(".", "/") + ".py")).exists() or name == top
+    if top == "raftnow":
+        path = "/" + name.replace(".", "/")
+        return not {path + ".py", path + "/__init__.py"}.isdisjoint(build.firmware_files())
     return top in modules or top.removeprefix("u") in MODULES.split() or top in MODULES.split()

@@ -9,8 +9,8 @@ import json
 import re
 from typing import NamedTuple
 
-from tools.boards import BoardError, partitions, source
-from tools.boards.serial import Board
+from raftnow.tools.boards import BoardError, partitions, source
+from raftnow.tools.boards.serial import Board
 
 CONFIG = "/config.json"
 _PROGRAM, _SOURCE = "/app.mpy", "/app.py"
@@ -21,8 +21,8 @@ _LOOK = """
 import binascii, esp32, json, network, os
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
 try:
-    import firmware
-    is_ours = ".frozen" in firmware.__path__ and raft[0].info()[:4] == %r
+    import raftnow
+    is_ours = ".frozen" in raftnow.__path__ and raft[0].info()[:4] == %r
     is_ours = is_ours and os.statvfs("/")[0] > 0
 except (ImportError, IndexError):
     is_ours = False

@@ -1,10 +1,10 @@
 """Shows how well the boards hear each other, how busy the channel is, and what to do."""
 
-from firmware.radio.airtime import FARTHEST, airtime_us
-from host_ui.client.link import Link
-from raft.message import NEIGHBOURS, STALE
-from tools.boards import table
-from tools.sim.rates import MBITS, RATES
+from raftnow.firmware.radio.airtime import FARTHEST, airtime_us
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import NEIGHBOURS, STALE
+from raftnow.tools.boards import table
+from raftnow.tools.sim.rates import MBITS, RATES
 
 LISTEN_S = 10
 READ_S = 3

@@ -8,12 +8,12 @@
 The file says which board has which key, so this can be stopped and called again.
 """
 
-from firmware.config import ROLES
-from host_ui.client.cluster import Cluster
-from host_ui.client.link import Link, LinkError
-from raft.message import VOTER
-from tools.boards import BoardError
-from tools.boards.update import BACK_S, rolling
+from raftnow.firmware.config import ROLES
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.raft.message import VOTER
+from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.update import BACK_S, rolling
 
 NODE, COLLECTOR = ROLES
 _REACHED_AGAIN = {

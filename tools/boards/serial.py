@@ -23,7 +23,7 @@ import serial
 from mpremote import transport_serial
 from mpremote.transport import TransportError, TransportExecError
 
-from tools.boards import BoardError
+from raftnow.tools.boards import BoardError
 
 _BAUD = 115200
 _READ_S = 1  # the port gives up a read after so long, and is asked again

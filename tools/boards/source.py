@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from inspect import iscoroutinefunction
 from pathlib import Path
 
-from firmware.cluster import Cluster
-from tools import build
-from tools.boards import BoardError
+from raftnow.firmware.cluster import Cluster
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError
 
 # Bytes of a compiled program. On a chip, it needs twice as much memory: one of 20 KB was too big.
 SIZE_MAX = 18 * 1024

@@ -7,8 +7,8 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 
-from host_ui.client.printing import printable
-from tools.boards import BoardError
+from raftnow.host_ui.client.printing import printable
+from raftnow.tools.boards import BoardError
 
 
 class Talk:

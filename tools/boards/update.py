@@ -4,9 +4,9 @@ The leader is updated last, after it has handed over to an updated board. So the
 once. If we do not know which board is at which port, the first updated board becomes the leader.
 """
 
-from host_ui.client.link import Link
-from raft.message import VOTER
-from tools.boards import BoardError
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import VOTER
+from raftnow.tools.boards import BoardError
 
 LEADER_S = 20
 READ_S = 10

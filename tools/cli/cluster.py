@@ -6,12 +6,12 @@ from typing import Annotated
 
 import typer
 
-from host_ui.client.cluster import Cluster
-from host_ui.client.printing import say
-from raft.message import ORDER_MOVE, ORDER_REMOVE
-from raft.names import ORDER_TEXTS
-from tools.boards.talk import Talk
-from tools.cli import (
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.printing import say
+from raftnow.raft.message import ORDER_MOVE, ORDER_REMOVE
+from raftnow.raft.names import ORDER_TEXTS
+from raftnow.tools.boards.talk import Talk
+from raftnow.tools.cli.common import (
     ClusterFile,
     Json,
     Ports,
@@ -35,7 +35,7 @@ def status(cluster: ClusterFile = "", as_json: Json = False):
     The exit code is 0 if all is well, 3 if the cluster works but something
     is wrong, and 1 if no value can be changed now.
     """
-    from tools.boards import status as looks
+    from raftnow.tools.boards import status as looks
 
     found = looks.look(Cluster.load(cluster))
     say(json.dumps(found) if as_json else "\n".join(looks.lines(found)))
@@ -49,7 +49,7 @@ def radio(
     as_json: Json = False,
 ):
     """Show how well the boards hear each other, and what to do."""
-    from tools.boards import radio as radios
+    from raftnow.tools.boards import radio as radios
 
     found = radios.listen(Cluster.load(cluster), seconds)
     say(json.dumps(found) if as_json else "\n".join(radios.lines(found)))
@@ -102,7 +102,7 @@ def recover(
     It first shows what may be lost, and asks. Connect the board with the newest
     data by USB. All others join by themselves.
     """
-    from tools.boards import ports, recovery, serial
+    from raftnow.tools.boards import ports, recovery, serial
 
     loaded = Cluster.load(cluster)
     found = recovery.examine(loaded)
@@ -130,10 +130,10 @@ def rekey(
     This changes the boards that are on USB now. Connect the others later, and
     run it again. When all boards have the new key, the old one stops working.
     """
-    module = import_extra("tools.boards.flash")
-    from tools.boards import ports
-    from tools.boards.rekey import change_key
-    from tools.boards.update import AtPort
+    module = import_extra("raftnow.tools.boards.flash")
+    from raftnow.tools.boards import ports
+    from raftnow.tools.boards.rekey import change_key
+    from raftnow.tools.boards.update import AtPort
 
     loaded = Cluster.load(cluster)
     chosen = ports.choose(port, True, cluster)
@@ -153,8 +153,8 @@ def destroy(
     cluster: ClusterFile = "",
 ):
     """Delete a cluster: all data on the boards on USB, and the cluster file."""
-    module = import_extra("tools.boards.flash")
-    from tools.boards import ports
+    module = import_extra("raftnow.tools.boards.flash")
+    from raftnow.tools.boards import ports
 
     name = Cluster.load(cluster).name
     chosen = [] if lost and not port else ports.choose(port, want_all=True)

@@ -6,14 +6,14 @@ from typing import Annotated
 
 import typer
 
-from host_ui.client.cluster import Cluster
-from host_ui.client.database import place_text, read_place, read_values, value_text
-from host_ui.client.printing import printable, say
-from raft.message import STALE
-from tools.boards import backup as backups
-from tools.boards import table
-from tools.boards.talk import Talk
-from tools.cli import ClusterFile, Json, Yes, connect, fail, progress
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.database import place_text, read_place, read_values, value_text
+from raftnow.host_ui.client.printing import printable, say
+from raftnow.raft.message import STALE
+from raftnow.tools.boards import backup as backups
+from raftnow.tools.boards import table
+from raftnow.tools.boards.talk import Talk
+from raftnow.tools.cli.common import ClusterFile, Json, Yes, connect, fail, progress
 
 group = typer.Typer()
 ANSWER_S = 10

@@ -4,10 +4,10 @@ from typing import Annotated
 
 import typer
 
-from host_ui.client.faults import KINDS, POWER, FaultError, FaultInjector, parse
-from host_ui.client.printing import say
-from host_ui.client.simulated import SimulatedBoards
-from tools.cli import ClusterFile, connect, fail
+from raftnow.host_ui.client.faults import KINDS, POWER, FaultError, FaultInjector, parse
+from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.tools.cli.common import ClusterFile, connect, fail
 
 group = typer.Typer()
 WAIT_S = 10

@@ -1,36 +1,18 @@
-"""The command `raftnow`. Most make targets run one of its commands.
+"""The `raftnow` command.
 
-Results go to standard output, progress and errors to standard error. Exit codes: 0 it worked, 1 it
-failed (a line says what to do), 2 the command or an option is wrong.
+Results go to standard output; progress and errors go to standard error. Exit codes: 0 for success,
+1 for a failure (one line says what to do), 2 for an unknown command or option.
 """
 
+import importlib
 import sys
-from importlib import metadata
 from typing import Annotated
 
 import typer
 from typer.core import TyperGroup
 
-from collector import protocol
-from host_ui.client.cluster import ClusterError
-from host_ui.client.faults import KINDS
-from host_ui.client.link import LinkError
-from host_ui.client.printing import say
-from host_ui.model.recording import RecordingError
-from raft import wire
-from tools.boards import BoardError
-from tools.cli import (
-    cluster,
-    database,
-    fail,
-    faults,
-    programs,
-    testing,
-    usb,
-    view,
-    web,
-)
-from tools.demo.running_demo import DemoError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.printing import say
 
 # `raftnow` without a command shows these examples.
 FIRST = {
@@ -42,29 +24,68 @@ FIRST = {
     "raftnow app push lamp.py": "run your program on all boards",
     "raftnow fault kill leader": "in the demo: another board takes over",
 }
-GROUPS = (
-    ("Watch a cluster, and cause faults", view.group),
-    ("Watch a cluster, and cause faults", faults.group),
-    ("Read and change values", database.group),
-    ("Manage a cluster", programs.group),
-    ("Manage a cluster", cluster.group),
-    ("Use a browser", web.group),
-    ("Boards on USB", usb.group),
-    ("Test raftnow itself", testing.group),
-)
+# {heading in --help: {command: its module in this package}}. A module is imported only when one of
+# its commands is used.
+SECTIONS = {
+    "Try it without hardware": {"demo": "view", "lesson": "view", "play": "view"},
+    "Read and write": dict.fromkeys(
+        ("get", "set", "add", "delete", "backup", "restore"), "database"
+    ),
+    "Watch a cluster": {
+        "viewer": "view",
+        "web": "web",
+        "watch": "view",
+        "replay": "view",
+        "judge": "view",
+        "export": "view",
+    },
+    "Manage a cluster": {
+        "status": "cluster",
+        "app": "programs",
+        "radio": "cluster",
+        "transfer": "cluster",
+        "cluster": "cluster",
+        "fault": "faults",
+    },
+    "Boards on USB": dict.fromkeys(("flash", "update", "logs", "measure", "bridge"), "usb"),
+}
+MODULES = {name: module for section in SECTIONS.values() for name, module in section.items()}
 
 
-class Commands(TyperGroup):
-    """All commands. Given `kill leader`, it says that faults come after `fault`."""
+class LazyCommands(TyperGroup):
+    """Loads each command on demand, and lists them all on one screen."""
+
+    def list_commands(self, ctx):
+        return list(MODULES)
+
+    def get_command(self, ctx, cmd_name):
+        if cmd_name not in MODULES:
+            return None
+        module = importlib.import_module("raftnow.tools.cli." + MODULES[cmd_name])
+        return typer.main.get_group(module.group).commands[cmd_name]
 
     def resolve_command(self, ctx, args):
-        if args[0] in KINDS and not self.get_command(ctx, args[0]):
-            ctx.fail("type 'raftnow fault %s'" % " ".join(args))
+        if args[0] not in MODULES:
+            from raftnow.host_ui.client.faults import KINDS
+
+            if args[0] in KINDS:
+                ctx.fail("type 'raftnow fault %s'" % " ".join(args))
+            # Typer suggests similar names from the commands that are loaded.
+            self.commands = {name: self.get_command(ctx, name) for name in MODULES}
         return super().resolve_command(ctx, args)
+
+    def format_help(self, ctx, formatter):
+        formatter.write("Usage: raftnow [--version] [--install-completion] COMMAND [--help] ...\n")
+        formatter.write("%s\n" % self.help)
+        for heading, names in SECTIONS.items():
+            formatter.write("\n%s:\n" % heading)
+            for name in names:
+                summary = self.get_command(ctx, name).help.partition("\n")[0]
+                formatter.write("  %-9s %s\n" % (name, summary))
 
 
 app = typer.Typer(
-    cls=Commands,
+    cls=LazyCommands,
     help="Shared state for ESP32 boards that survives failures.",  # .ci/computers looks for it
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["--help", "-h"]},
@@ -79,6 +100,11 @@ def first(
     ] = False,
 ):
     if version:
+        from importlib import metadata
+
+        from raftnow.collector import protocol
+        from raftnow.raft import wire
+
         text = "raftnow %s: radio protocol %d, collector protocol %d"
         say(text % (metadata.version("raftnow"), wire.VERSION, protocol.VERSION))
     elif context.invoked_subcommand is None:
@@ -86,24 +112,12 @@ def first(
         say("\n'raftnow --help' lists all commands. 'raftnow set --help' explains one of them.")
 
 
-for title, commands in GROUPS:
-    for command in (*commands.registered_commands, *commands.registered_groups):
-        command.rich_help_panel = title
-    app.add_typer(commands)
-
-
-# Errors that a user can solve: their text says how.
-ERRORS = BoardError, ClusterError, DemoError, LinkError, RecordingError
-
-
-def main():
-    """Run the command. ERRORS become one line and exit code 1."""
+def main() -> None:
+    """Run the command. A UserError becomes one line and exit code 1."""
     sys.stdout.reconfigure(errors="backslashreplace")  # a file on Windows may not take a ✔
     try:
         app()
-    except ERRORS as error:
+    except UserError as error:
+        from raftnow.tools.cli.common import fail
+
         fail(error)
-
-
-if __name__ == "__main__":
-    main()

@@ -6,14 +6,14 @@ from typing import Annotated
 
 import typer
 
-from host_ui.client.link import Link
-from host_ui.client.printing import say
-from host_ui.client.programs import Running, complaint_texts
-from raft.message import ORDER_RUN, PROGRAM, STALE
-from tools.boards.patch import look as look_at_firmware
-from tools.boards.program import load
-from tools.boards.program import push as send
-from tools.cli import ClusterFile, Json, connect, fail, progress
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.programs import Running, complaint_texts
+from raftnow.raft.message import ORDER_RUN, PROGRAM, STALE
+from raftnow.tools.boards.patch import look as look_at_firmware
+from raftnow.tools.boards.program import load
+from raftnow.tools.boards.program import push as send
+from raftnow.tools.cli.common import ClusterFile, Json, connect, fail, progress
 
 group = typer.Typer()
 app = typer.Typer()

@@ -5,12 +5,12 @@ from typing import Annotated, Literal
 
 import typer
 
-from collector.protocol import PORT
-from host_ui.client.cluster import PATH, Cluster
-from host_ui.client.link import Link
-from host_ui.client.printing import say
-from host_ui.watch import quietly
-from tools.cli import (
+from raftnow.collector.protocol import PORT
+from raftnow.host_ui.client.cluster import PATH, Cluster
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.watch import quietly
+from raftnow.tools.cli.common import (
     All,
     ClusterFile,
     Image,
@@ -52,9 +52,9 @@ def flash(
     They get MicroPython, raftnow and your program. You can stop this and
     run it again at any time. docs/first-boards.md explains each step.
     """
-    module = import_extra("tools.boards.flash")
-    from tools.boards import firmware, ports
-    from tools.boards.talk import Talk
+    module = import_extra("raftnow.tools.boards.flash")
+    from raftnow.tools.boards import firmware, ports
+    from raftnow.tools.boards.talk import Talk
 
     if dry_run:
         for line in firmware.rehearse():
@@ -80,21 +80,22 @@ def update(
     ] = False,
     cluster: ClusterFile = "",
 ):
-    """Install new firmware on the boards, one at a time. The cluster keeps working.
+    """Install new firmware on the boards, one at a time.
 
-    If a board does not come back, the others are left as they are.
+    The cluster keeps working. If a board does not come back, the others are
+    left as they are.
     You can stop this and run it again at any time.
     """
     if radio:
-        from tools.boards import patch
+        from raftnow.tools.boards import patch
 
         with connect(cluster) as link:
             patch.update(link, progress)
         return
-    module = import_extra("tools.boards.flash")
-    from tools.boards import ports
-    from tools.boards import update as updates
-    from tools.boards.talk import Talk
+    module = import_extra("raftnow.tools.boards.flash")
+    from raftnow.tools.boards import ports
+    from raftnow.tools.boards import update as updates
+    from raftnow.tools.boards.talk import Talk
 
     loaded = Cluster.load(cluster)
     chosen = ports.choose(port, every, cluster)
@@ -106,8 +107,11 @@ def update(
 
 @group.command()
 def logs(port: Ports = None, every: All = False, cluster: ClusterFile = ""):
-    """Show why boards have crashed. Each board restarts when its log is read."""
-    from tools.boards import ports, provision
+    """Show why boards have crashed.
+
+    Each board restarts when its log is read.
+    """
+    from raftnow.tools.boards import ports, provision
 
     chosen = ports.choose(port, every, cluster)
     progress("the boards restart now, one after another, so that the cluster keeps working")
@@ -126,8 +130,8 @@ def measure(port: Ports = None):
     are saved in a file. Please send it to us: it contains no key, password,
     name or data.
     """
-    from tools.boards import measure as measuring
-    from tools.boards import ports
+    from raftnow.tools.boards import measure as measuring
+    from raftnow.tools.boards import ports
 
     names = [one.name for one in ports.choose(port, want_all=True)]
     report = {name: measuring.measure_board(name) for name in names}
@@ -153,7 +157,7 @@ def bridge(
 
     Leave this running while you use them.
     """
-    from host_ui.client import bridge as bridges
+    from raftnow.host_ui.client import bridge as bridges
 
     try:
         with quietly():

@@ -10,14 +10,15 @@ from typing import Annotated
 
 import typer
 
-from host_ui.client.cluster import Cluster
-from host_ui.client.printing import say
-from host_ui.watch import judged, line, quietly
-from host_ui.watch import watch as show
-from tools.bootstrap import DEBIAN
-from tools.cli import ClusterFile, fail, has_screen, how_to_install, progress
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.watch import judged, line, quietly
+from raftnow.host_ui.watch import watch as show
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
 
 group = typer.Typer()
+QT_PACKAGES = ROOT / "host_ui" / "window" / "debian-packages.txt"
 SCREEN_S = 10  # a screen must answer within this time
 Recording = Annotated[str, typer.Argument(help="A recording: a file that ends with .raftlog.")]
 Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]
@@ -44,15 +45,15 @@ def demo(
         str, typer.Option(help="For lessons: board 3 has this bug, for example double-vote.")
     ] = "",
 ):
-    """Try raftnow without hardware: simulated boards, in a window or in the terminal."""
-    from tools.boards.program import load as check
-    from tools.demo.demo import Demo
-    from tools.demo.home import home_at
-    from tools.demo.running_demo import RECORDINGS
+    """Run a cluster of simulated nodes, in the viewer or the terminal."""
+    from raftnow.tools.boards.program import load as check
+    from raftnow.tools.demo.demo import Demo
+    from raftnow.tools.demo.home import home_at
+    from raftnow.tools.demo.running_demo import RECORDINGS
 
     make = Demo
     if bug:
-        from tools.demo.bugs import BUGS, BrokenDemo
+        from raftnow.tools.demo.bugs import BUGS, BrokenDemo
 
         if bug not in BUGS:
             fail("there is no bug '%s': choose one of %s" % (bug, ", ".join(BUGS)))
@@ -89,14 +90,14 @@ def import_viewer():
     if not has_screen():
         return None
     try:
-        from host_ui.window import app as viewer
+        from raftnow.host_ui.window import app as viewer
     except ModuleNotFoundError as error:
         text = "no window, because %s is not installed: %s"
         progress(text % (error.name, how_to_install("viewer")))
         return None
     except ImportError as error:
         text = "no window, because a library is missing (%s): on Debian, type 'sudo apt install %s'"
-        progress(text % (error, DEBIAN["viewer"]))
+        progress(text % (error, " ".join(QT_PACKAGES.read_text().split())))
         return None
     # If the screen does not answer, Qt would end the program, or wait for ever.
     probe = "from PyQt6.QtGui import QGuiApplication; QGuiApplication([])"
@@ -122,7 +123,7 @@ def _window(instead):
 def load(path, is_source):
     """Load the program in a file that was dropped on the window. `is_source`: see
     tools.boards.program.load. Raises ValueError."""
-    from tools.boards import BoardError, program
+    from raftnow.tools.boards import BoardError, program
 
     try:
         return program.load(pathlib.Path(path), is_source)
@@ -132,7 +133,7 @@ def load(path, is_source):
 
 def perform(name):
     """Play a scenario for the window."""
-    from tools.sim import scenario
+    from raftnow.tools.sim import scenario
 
     return scenario.perform(name)
 
@@ -165,7 +166,7 @@ def replay(
     """Show a recording in a window. You can stop it, and go to any moment."""
     if not lines:
         raise typer.Exit(_window("replay --lines").replay(file, perform=perform))
-    from host_ui.model.timeline import load_history
+    from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
     with quietly():
@@ -179,7 +180,7 @@ def judge(file: Recording):
 
     The exit code is 0 if it did not, and 1 if it did.
     """
-    from host_ui.model.timeline import load_history
+    from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
     say("\n".join(judged(history)))
@@ -192,9 +193,9 @@ def lesson(
         str, typer.Argument(help="Its name, or a file. Without it, you get a list.")
     ] = "",
 ):
-    """Show a lesson in a window: boards in slow motion, and a question for the class."""
-    from host_ui.model.lessons import LESSONS
-    from tools.sim.scenario import ScenarioError
+    """Show a lesson: Raft in slow motion, with a question for the class."""
+    from raftnow.host_ui.model.lessons import LESSONS
+    from raftnow.tools.sim.scenario import ScenarioError
 
     if name not in LESSONS and not os.path.isfile(name):
         say("\n".join("%-16s %s" % pair for pair in LESSONS.items()))
@@ -209,10 +210,33 @@ def lesson(
 
 
 @group.command()
+def play(
+    name: Annotated[
+        str, typer.Argument(help="Its name, or a file. Without it, you get all names and commands.")
+    ] = "",
+):
+    """Play a scenario, and print what happens.
+
+    docs/teaching.md explains scenarios.
+    """
+    from raftnow.tools.sim import scenario
+
+    try:
+        if not name:
+            say(scenario.manual())
+            return
+        say(scenario.Scenario(scenario.found(name)).played().removesuffix("\n"))
+    except scenario.ScenarioError as error:
+        fail(str(error))
+    except (OSError, UnicodeDecodeError) as error:
+        fail("cannot read %s: %s" % (name, getattr(error, "strerror", None) or error))
+
+
+@group.command()
 def export(file: Recording):
     """Print a recording as a table (CSV), with a row for each frame."""
-    from host_ui.model.export import frames_csv
-    from host_ui.model.recording import Recording as Frames
+    from raftnow.host_ui.model.export import frames_csv
+    from raftnow.host_ui.model.recording import Recording as Frames
 
     with quietly():
         sys.stdout.buffer.writelines(frames_csv(Frames(file)))

@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from host_ui.client.cluster import Cluster
-from tools.cli import ClusterFile, fail, import_extra, progress
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.tools.cli.common import ClusterFile, fail, import_extra, progress
 
 group = typer.Typer()
 
@@ -29,7 +29,7 @@ def web(
     cluster: ClusterFile = "",
 ):
     """Show and change the cluster in a browser, also on a phone."""
-    pages = import_extra("host_ui.web", "web")
+    pages = import_extra("raftnow.host_ui.web", "web")
     password = password or secrets.token_hex(4)
     server = pages.Server(Cluster.load(cluster), password if others else "")
 

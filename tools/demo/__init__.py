@@ -9,5 +9,5 @@ program_output.py  shows what these programs print
 fake_chip.py       the modules and pins that a program finds; fakes/ has `machine` and others
 home.py            Wi-Fi and the MQTT broker of a home
 bugs.py            a board with a bug, for lessons
-browser_demo.py    all of this in a browser; browser_aes.py has its AES, site.py makes the files
+browser_demo.py    all of this in a browser; browser_aes.py has its AES
 """

@@ -8,16 +8,16 @@ import json
 import time
 from collections import deque
 
-from host_ui.client.cluster import Cluster
-from host_ui.client.link import Link
-from host_ui.model.lessons import LESSONS
-from host_ui.model.timeline import History, Live
-from host_ui.page.page import Page
-from tools.build import ROOT
-from tools.demo.collector import SimulatedCollector
-from tools.demo.program_output import ProgramOutput
-from tools.demo.programs import TURN_MS
-from tools.demo.world import LiveWorld
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.host_ui.model.timeline import History, Live
+from raftnow.host_ui.page.page import Page
+from raftnow.tools.build import ROOT
+from raftnow.tools.demo.collector import SimulatedCollector
+from raftnow.tools.demo.program_output import ProgramOutput
+from raftnow.tools.demo.programs import TURN_MS
+from raftnow.tools.demo.world import LiveWorld
 
 BOARDS = 5
 SEED = 7  # with a fixed seed, the whole class sees the same first leader
@@ -65,7 +65,7 @@ class BrowserDemo:
 
     def about(self) -> str:
         """What the page needs at its start, as JSON."""
-        folder = ROOT / "firmware" / "examples"
+        folder = ROOT / "examples"
         examples = {name: (folder / (name + ".py")).read_text("utf-8") for name in EXAMPLES}
         return json.dumps({"name": "", "lessons": LESSONS, "examples": examples})
 
@@ -98,6 +98,8 @@ class BrowserDemo:
 
 def perform(name: str) -> History:
     """Play a lesson."""
-    from tools.sim.scenario import perform  # later, as the import would delay the first picture
+    from raftnow.tools.sim.scenario import (
+        perform,  # later, as the import would delay the first picture
+    )
 
     return perform(name)

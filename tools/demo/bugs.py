@@ -2,33 +2,35 @@
 Faults that make the bug visible happen again and again."""
 
 import contextlib
-import importlib.abc
-import importlib.util
+import importlib
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from types import ModuleType
 
-import tools.demo.world
-from host_ui.client.link import Link, LinkError
-from host_ui.client.simulated import SimulatedBoards
-from tools.demo.demo import Demo
-from tools.demo.running_demo import DemoError
-from tools.sim.mutants.catalogue import catalogue
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.tools.demo import world
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.demo.running_demo import DemoError
+from raftnow.tools.sim.mutants import MutatedSources, read_catalogue
 
 BOARD = 3  # the broken one
 CALM_S = 3  # the cluster works for this long before each try
 BURST = 14  # changes that a client sends without waiting
 WAIT_S = 10
-COPIED = ("raft.", "firmware.", "tools.sim.", "tools.demo.")  # the broken board has its own copies
+MUTANTS = Path(__file__).with_name("bugs.txt")
+# The broken node has its own copies of these packages.
+COPIED = ("raftnow.raft.", "raftnow.firmware.", "raftnow.tools.sim.", "raftnow.tools.demo.")
 SOON = {"election_min_ms": 150, "election_max_ms": 160}  # it stands for election before the others
 
 
 @dataclass(frozen=True)
 class Bug:
     """`says`: what the board does wrong. `property`: the rule of Raft that this breaks. `mutants`:
-    the changes to the firmware, by their names in tools.sim.mutants. `show(scene)` causes faults
+    the changes to the firmware, by their names in bugs.txt. `show(scene)` causes faults
     that make the bug visible. `settings`: of the board."""
 
     says: str
@@ -40,46 +42,32 @@ class Bug:
     def board_class(self):
         """The class of a board with this bug."""
         texts = {}
-        for mutant in catalogue():
+        for mutant in read_catalogue(MUTANTS):
             if mutant.name in self.mutants:
                 texts.update(mutant.texts())
-        copies = Copies(texts)
-        with copies.in_place():
-            return importlib.import_module(tools.demo.world.__name__).LiveBoard
+        with _separate_imports(texts):
+            return importlib.import_module(world.__name__).LiveBoard
 
 
-class Copies(importlib.abc.Loader, importlib.abc.MetaPathFinder):
-    """Separate copies of all modules of a simulated board. `texts`, {"raft/core.py": source},
-    replace the files."""
-
-    def __init__(self, texts: dict[str, str]):
-        self._texts = texts
-        self._modules: dict[str, ModuleType] = {}
-
-    def find_spec(self, name, path, target=None):
-        file = name.replace(".", "/") + ".py"
-        return importlib.util.spec_from_loader(name, self) if file in self._texts else None
-
-    def exec_module(self, module):
-        file = module.__name__.replace(".", "/") + ".py"
-        exec(compile(self._texts[file], file, "exec"), vars(module))
-
-    @contextlib.contextmanager
-    def in_place(self) -> Iterator[None]:
-        """Inside this `with` block, imports use the copies."""
-        ours = _taken()
-        sys.modules.update(self._modules)
-        sys.meta_path.insert(0, self)
-        try:
-            yield
-        finally:
-            sys.meta_path.remove(self)
-            self._modules = _taken()
-            sys.modules.update(ours)
+@contextlib.contextmanager
+def _separate_imports(texts: dict[str, str]) -> Iterator[None]:
+    """Import fresh copies of a simulated node's modules, with `texts` instead of those files."""
+    hook = MutatedSources(texts)
+    originals = _unload()
+    sys.meta_path.insert(0, hook)
+    try:
+        yield
+    finally:
+        sys.meta_path.remove(hook)
+        _unload()
+        sys.modules.update(originals)
+        for name, module in originals.items():
+            parent, _, child = name.rpartition(".")
+            setattr(sys.modules[parent], child, module)
 
 
-def _taken():
-    """Remove the modules that have copies from sys.modules, and return them."""
+def _unload() -> dict[str, ModuleType]:
+    """Remove the modules of a simulated node from `sys.modules`, and return them."""
     names = [name for name in sys.modules if (name + ".").startswith(COPIED)]
     return {name: sys.modules.pop(name) for name in names}
 

@@ -4,12 +4,12 @@ import json
 import os
 from collections import deque
 
-from collector.relay import Collector
-from host_ui.client.cluster import Cluster
-from host_ui.client.simulated import ACT, EVERY_MS, State
-from raft.auth import cluster_hash
-from raft.wire import FRAME_MAX
-from tools.demo.world import LiveWorld
+from raftnow.collector.relay import Collector
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.simulated import ACT, EVERY_MS, State
+from raftnow.raft.auth import cluster_hash
+from raftnow.raft.wire import FRAME_MAX
+from raftnow.tools.demo.world import LiveWorld
 
 _RSSI = -50  # dBm: the boards lie around the collector
 _TICKS_MAX = 0x3FFFFFFF

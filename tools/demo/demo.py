@@ -15,12 +15,12 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from host_ui.client.cluster import BoardEntry, Cluster
-from host_ui.client.printing import say
-from tools.demo.collector import SimulatedCollector
-from tools.demo.program_output import ProgramOutput
-from tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running
-from tools.demo.world import LiveWorld
+from raftnow.host_ui.client.cluster import BoardEntry, Cluster
+from raftnow.host_ui.client.printing import say
+from raftnow.tools.demo.collector import SimulatedCollector
+from raftnow.tools.demo.program_output import ProgramOutput
+from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running
+from raftnow.tools.demo.world import LiveWorld
 
 TURN_S = 0.005
 

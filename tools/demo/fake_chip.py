@@ -1,7 +1,7 @@
 """The chip and the modules that a program on a simulated board finds.
 
 Each board has its own modules: `machine.Pin(2)` is a pin of this board. Virtual boards use the
-modules in `fakes/`, too, but with another `_chip` (tools.virtual).
+modules in `fakes/`, too, but with another `_chip` (rigs.virtual).
 """
 
 import asyncio
@@ -29,7 +29,7 @@ SAME = """
     array binascii cmath collections errno hashlib heapq io json math random re struct sys
     __future__ typing
 """
-OURS = ("raft", "firmware")
+OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
 OTHERS = "bluetooth btree esp esp32 espnow framebuf network os requests select socket ssl umqtt vfs"
 
 
@@ -179,7 +179,7 @@ class Modules:
 
     def _foreign(self, name):
         top = name.split(".")[0]
-        if top in OURS:
+        if name == "raftnow" or (name + ".").startswith(OURS):
             return importlib.import_module(name)
         if top in SAME.split():
             return importlib.import_module(name)
@@ -191,7 +191,7 @@ class Modules:
 
     def _import(self, name, globals=None, locals=None, fromlist=(), level=0):
         module = self.load(name)
-        if "." in name and not fromlist:  # `import raft.message` binds `raft`
+        if "." in name and not fromlist:  # `import a.b` binds `a`
             return importlib.import_module(name.split(".")[0])
         return module
 

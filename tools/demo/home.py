@@ -3,7 +3,7 @@
 import socket
 from urllib.parse import urlsplit
 
-from tools.demo.running_demo import DemoError
+from raftnow.tools.demo.running_demo import DemoError
 
 _PORT = 1883
 
@@ -52,6 +52,6 @@ class Router:
         self._is_in = False
 
     def connect(self, host, port):
-        from firmware.home.mqtt import Stream  # a browser has no sockets
+        from raftnow.firmware.home.mqtt import Stream  # a browser has no sockets
 
         return Stream(host, port)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable
 
-from host_ui.client.programs import complaint_texts
+from raftnow.host_ui.client.programs import complaint_texts
 
 TELL_S = 0.2  # equal lines of several boards within this time are shown as one
 

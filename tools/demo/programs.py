@@ -10,8 +10,8 @@ import traceback
 from collections.abc import Callable
 from math import inf
 
-from firmware.cluster import Cluster
-from tools.demo.fake_chip import LINES_MAX, Blocked, FakeChip, Modules
+from raftnow.firmware.cluster import Cluster
+from raftnow.tools.demo.fake_chip import LINES_MAX, Blocked, FakeChip, Modules
 
 TURN_MS = 10  # a program runs this often, as in firmware.node
 _ROUNDS = 8  # the asyncio loop runs at most so many times in a turn

@@ -3,10 +3,11 @@
 import socket
 from pathlib import Path
 
-from collector import protocol
-from host_ui.client.cluster import Cluster, ClusterError
-from raft.auth import cluster_hash
-from tools.build import DATA
+from raftnow.collector import protocol
+from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.host_ui.client.errors import UserError
+from raftnow.raft.auth import cluster_hash
+from raftnow.tools.build import DATA
 
 CLUSTER_FILE = DATA / "demo" / "cluster.toml"
 RECORDINGS = DATA / "recordings"
@@ -14,7 +15,7 @@ HOST = "127.0.0.1"
 ANSWER_S = 1
 
 
-class DemoError(Exception):
+class DemoError(UserError):
     """The demo cannot run; the text says what to do."""
 
 

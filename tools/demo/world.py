@@ -11,11 +11,11 @@ from collections.abc import Callable
 from io import BytesIO
 from random import Random
 
-from host_ui.client.cluster import Cluster
-from tools.demo.fake_chip import RTC_BYTES, Reset
-from tools.demo.programs import TURN_MS, Runner
-from tools.sim.board import Board
-from tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.tools.demo.fake_chip import RTC_BYTES, Reset
+from raftnow.tools.demo.programs import TURN_MS, Runner
+from raftnow.tools.sim.board import Board
+from raftnow.tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
 
 BOOT_MS = 500  # from power or a reset to the first step
 SPEED_MAX = 10.0
@@ -40,8 +40,8 @@ class LiveBoard(Board):
     def boot(self, now_us):
         super().boot(now_us)
         if self.config.home is not None:
-            from firmware.home.gateway import Gateway
-            from tools.demo.home import Router
+            from raftnow.firmware.home.gateway import Gateway
+            from raftnow.tools.demo.home import Router
 
             self.driver.use_gateway(Gateway(self.driver, self.config.home, Router(self)))
 

@@ -5,5 +5,4 @@ install.js    wires it: starts Python, and lets the person choose a port
 compile.js    MicroPython's compiler
 browser.py    what the page asks for: a cluster file, a board
 webserial.py  pyserial over Web Serial, for esptool and mpremote
-site.py       the page as files, with images for all chips
 """

@@ -11,12 +11,12 @@ from pathlib import Path
 import page  # a module of JavaScript: install.js
 from pyodide.ffi import run_sync, to_js
 
-from firmware.config import Config, ConfigError
-from host_ui.client.cluster import Cluster, ClusterError
-from tools import build
-from tools.boards import BoardError, firmware, flash, images
-from tools.boards.ports import Port
-from tools.install import webserial
+from raftnow.firmware.config import Config, ConfigError
+from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError, firmware, flash, images
+from raftnow.tools.boards.ports import Port
+from raftnow.tools.install import webserial
 
 FILE, PROGRAM = Path("cluster.toml"), Path("app.py")
 

@@ -74,8 +74,8 @@ async function start() {
   python = await begin(["../try/raftnow.zip", "install.zip"], told);
   python.registerJsModule("page", page);
   installer = python.runPython(`
-import tools.install.webserial
-from tools.install.browser import Installer
+import raftnow.tools.install.webserial
+from raftnow.tools.install.browser import Installer
 Installer()
 `);
 }

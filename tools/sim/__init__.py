@@ -13,8 +13,6 @@ The simulated cluster:
 What uses it:
 
     faults, campaign        many runs with random faults; recorder records one for the viewer
-    scenario, scenario_*    plays the text files in scenarios/; shrink writes a new one
-    explore                 every state that three cores can reach
-    mutants                 broken cores: a test must notice each
-    powercuts               a power cut at every operation of the flash
+    scenario, scenario_*    plays scenario files, such as those in lessons/
+    mutants                 copies of the firmware with a known bug
 """

@@ -10,11 +10,11 @@ from random import Random
 from struct import pack
 from typing import Any
 
-from firmware.programs.program_files import FREE_IN_PIECE, number_of
-from host_ui.client.database import contents
-from raft import membership
-from raft.core import Busy
-from raft.message import (
+from raftnow.firmware.programs.program_files import FREE_IN_PIECE, number_of
+from raftnow.host_ui.client.database import contents
+from raftnow.raft import membership
+from raftnow.raft.core import Busy
+from raftnow.raft.message import (
     COMMITTED,
     FIRST_PC,
     LINEARIZABLE,
@@ -23,9 +23,9 @@ from raft.message import (
     STALE,
     Message,
 )
-from tools.sim.board import RXBUF_BYTES
-from tools.sim.client import Client
-from tools.sim.scenario_parser import form, spelled
+from raftnow.tools.sim.board import RXBUF_BYTES
+from raftnow.tools.sim.client import Client
+from raftnow.tools.sim.scenario_parser import form, spelled
 
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
 _AGAIN_US = 100_000  # an order to run a program is repeated this often

@@ -23,8 +23,8 @@ from math import dist, log10
 from random import Random
 from typing import Any, NamedTuple
 
-from tools.sim.links import Links, check_probability
-from tools.sim.rates import RATES, airtime_us
+from raftnow.tools.sim.links import Links, check_probability
+from raftnow.tools.sim.rates import RATES, airtime_us
 
 QUEUE_MAX = 32  # frames that wait in a radio; if it is full, it drops the newest
 SLOT_US = 9  # of backoff (802.11g)

@@ -1,4 +1,4 @@
-"""Runs of the simulator, as `raftnow sim` and `raftnow fuzz` start them."""
+"""Runs of the simulator, as `make sim` and `make fuzz` start them."""
 
 import signal
 import sys
@@ -9,12 +9,12 @@ from functools import partial
 from multiprocessing import Pool
 from random import Random
 
-from host_ui.model.recording import RecordingError
-from tools.sim.checks import Violation
-from tools.sim.faults import Faults, settle
-from tools.sim.histories import judge
-from tools.sim.recorder import Recorder
-from tools.sim.world import World
+from raftnow.host_ui.model.recording import RecordingError
+from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.faults import Faults, settle
+from raftnow.tools.sim.histories import judge
+from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.world import World
 
 MIX = (3, 5, 7)  # numbers of boards; the seed chooses one
 FAULTS_S = 30
@@ -35,7 +35,7 @@ _JUDGED_BOARDS = 3  # nor with fewer boards: they have hardly any conflicts and 
 _ROOMS = {"bytes_max": 300}, {}  # a small database, which is often full, or a normal one
 _DRIFTS_PPM = (100, 9000)  # two clocks may run apart by `drift_percent`, 2 by default
 _PROGRESS_S = 5
-_SHRINK = "build/venv/bin/raftnow shrink %d --boards %d --seconds %g > new.txt"
+_SHRINK = "make shrink SEED=%d BOARDS=%d SECONDS=%g > new.txt"
 _SUMS = ("events", "virtual_seconds", "operations", "undecided", *KINDS)
 
 
@@ -49,11 +49,11 @@ def prepare(
     """A World, and the Faults that will happen in it. `boards` 0: the seed chooses. `transcript`: a
     list that gets all actions (see World). `only`: see Faults."""
     options = drawn(seed, boards)
-    told = (seed, options["boards"], seconds, only and " --only " + only)
+    told = (seed, options["boards"], seconds, only and " ONLY=" + only)
     world = World(
         seed,
         **options,
-        replay="build/venv/bin/raftnow sim --seed %d --boards %d --seconds %g%s" % told,
+        replay="make sim SEED=%d BOARDS=%d SECONDS=%g%s" % told,
     )
     world.transcript = transcript
     return world, Faults(world, seconds, only)

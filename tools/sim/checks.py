@@ -34,10 +34,10 @@ only once."""
 from binascii import crc32
 from collections import Counter
 
-from host_ui.client.database import contents
-from host_ui.model.judge import spell
-from raft import membership
-from raft.message import (
+from raftnow.host_ui.client.database import contents
+from raftnow.host_ui.model.judge import spell
+from raftnow.raft import membership
+from raftnow.raft.message import (
     ACK,
     APPEND,
     COMMITTED,
@@ -53,9 +53,9 @@ from raft.message import (
     VOTE_REQUEST,
     identity,
 )
-from raft.names import TYPE_NAMES
-from raft.sessions import Sessions
-from tools.sim.safety import SafetyChecks, Seen
+from raftnow.raft.names import TYPE_NAMES
+from raftnow.raft.sessions import Sessions
+from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 _REPEATS_MAX = 40  # times that a board may send the same frame in a second: twice per heartbeat
 _AGE_US = 302_000  # a board must refuse older frames: the longest election timeout, plus rounding

@@ -7,7 +7,7 @@ get a leader and equal databases."""
 from functools import partial
 from random import Random
 
-from raft.message import (
+from raftnow.raft.message import (
     CANDIDATE,
     COMMITTED,
     EVERYONE,
@@ -18,8 +18,8 @@ from raft.message import (
     STALE,
     VOTER,
 )
-from raft.wire import FRAME_MAX
-from tools.sim.workload import Workload
+from raftnow.raft.wire import FRAME_MAX
+from raftnow.tools.sim.workload import Workload
 
 LIVENESS_MS = 10_000  # 33 of the longest election timeouts
 _KIND = "kind_"  # the names of methods that are kinds of faults begin with this

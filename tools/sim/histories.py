@@ -3,9 +3,9 @@
 The checks in tools.sim.checks look inside the boards; this one sees only what clients see.
 """
 
-from host_ui.client.database import parsed_command
-from host_ui.model.linearizable import History, Operation, check
-from raft.message import COMMITTED, REJECTED, UNKNOWN
+from raftnow.host_ui.client.database import parsed_command
+from raftnow.host_ui.model.linearizable import History, Operation, check
+from raftnow.raft.message import COMMITTED, REJECTED, UNKNOWN
 
 LINEARIZABILITY = "linearizability"  # the name of the property
 _STATES = 5000  # the judge gives up after so many; it finds violations much earlier

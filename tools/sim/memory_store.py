@@ -3,7 +3,7 @@
 import errno
 import io
 
-from firmware.storage.store import Store
+from raftnow.firmware.storage.store import Store
 
 
 class MemoryStore(Store):

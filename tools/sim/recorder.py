@@ -1,12 +1,12 @@
 """Records the frames of a simulated cluster, for the viewer."""
 
-from host_ui.client.client import HeardFrame
-from host_ui.model.board_state import BoardState
-from host_ui.model.logs import Log
-from host_ui.model.recording import FAULT
-from host_ui.model.timeline import Live
-from raft.message import FOLLOWER
-from tools.sim.board import codec_of
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.model.board_state import BoardState
+from raftnow.host_ui.model.logs import Log
+from raftnow.host_ui.model.recording import FAULT
+from raftnow.host_ui.model.timeline import Live
+from raftnow.raft.message import FOLLOWER
+from raftnow.tools.sim.board import codec_of
 
 # Actions that the viewer shows in its picture, with its names for them.
 _ORDERS = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}

@@ -1,16 +1,16 @@
 """Checks the safety properties of Raft: Figure 3 of the paper, and changes of the members.
 
-The simulator (tools.sim.checks) and the exploration (tools.sim.explore) both use it. It looks at a
+The simulator (tools.sim.checks) and the exploration (rigs.explore) both use it. It looks at a
 core after each of its steps. A committed entry is compared once, and then not again.
 """
 
 from collections import Counter
 
-from host_ui.model.judge import spell
-from raft import membership
-from raft.core import Raft
-from raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER
-from raft.names import ROLE_NAMES
+from raftnow.host_ui.model.judge import spell
+from raftnow.raft import membership
+from raftnow.raft.core import Raft
+from raftnow.raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER
+from raftnow.raft.names import ROLE_NAMES
 
 _NOBODY = membership.Configuration()
 

@@ -12,15 +12,15 @@ then leaves the file as it is.
 import pathlib
 import re
 
-from host_ui.client.files import read_text
-from host_ui.model.recording import ANSWER, QUESTION
-from tools.build import ROOT
-from tools.sim.checks import Violation
-from tools.sim.recorder import Recorder
-from tools.sim.scenario_parser import CommandError
-from tools.sim.scenario_runner import METHODS, ScenarioRunner, run_line
+from raftnow.host_ui.client.files import read_text
+from raftnow.host_ui.model.recording import ANSWER, QUESTION
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.scenario_parser import CommandError
+from raftnow.tools.sim.scenario_runner import METHODS, ScenarioRunner, run_line
 
-FOLDER = pathlib.Path(__file__).with_name("scenarios")
+LESSONS_FOLDER = pathlib.Path(__file__).with_name("lessons")
 _DIVIDER = "----"
 
 
@@ -29,8 +29,8 @@ class ScenarioError(ValueError):
 
 
 def found(name):
-    """The file of the scenario `name`: one of ours, or else `name` is a path."""
-    scenario = FOLDER / (name + ".txt")
+    """The file of the scenario `name`: a lesson, or else `name` is a path."""
+    scenario = LESSONS_FOLDER / (name + ".txt")
     return scenario if scenario.exists() else pathlib.Path(name)
 
 
@@ -134,13 +134,9 @@ class Scenario:
         return "%s:%d" % (shown, number)
 
 
-def scenarios():
-    """All our scenarios, sorted by name."""
-    return [Scenario(path) for path in sorted(FOLDER.glob("*.txt"))]
-
-
 def manual() -> str:
-    """The names and titles of our scenarios, then all commands, with a paragraph for each."""
-    ours = ["%s: %s" % (path.stem, Scenario(path).title) for path in sorted(FOLDER.glob("*.txt"))]
+    """The names and titles of the lessons, then all commands, with a paragraph for each."""
+    paths = sorted(LESSONS_FOLDER.glob("*.txt"))
+    ours = ["%s: %s" % (path.stem, Scenario(path).title) for path in paths]
     commands = ["%s: %s" % (", ".join(m.forms), " ".join(m.__doc__.split())) for m in METHODS]
-    return "\n".join(["Scenarios", "", *ours, "", "Commands", "", *commands])
+    return "\n".join(["Lessons", "", *ours, "", "Commands", "", *commands])

@@ -2,9 +2,9 @@
 
 from itertools import groupby
 
-from host_ui.model import frames
-from host_ui.model.judge import spell
-from raft.message import (
+from raftnow.host_ui.model import frames
+from raftnow.host_ui.model.judge import spell
+from raftnow.raft.message import (
     ACK,
     APPEND,
     CANDIDATE,
@@ -16,10 +16,10 @@ from raft.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raft.names import ROLE_NAMES, TYPE_NAMES
-from raft.outcomes import OUTCOME_TEXTS
-from tools.sim.histories import judge
-from tools.sim.scenario_parser import CommandError, form
+from raftnow.raft.names import ROLE_NAMES, TYPE_NAMES
+from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.tools.sim.histories import judge
+from raftnow.tools.sim.scenario_parser import CommandError, form
 
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
 _LONG_LOG = 24  # entries; longer logs are printed as 1x40

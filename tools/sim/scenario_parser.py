@@ -10,7 +10,7 @@ from functools import cache
 from itertools import product
 from typing import Any, NamedTuple
 
-from raft.message import LEARNER, LEASE, LINEARIZABLE, REMOVED, STALE, VOTER
+from raftnow.raft.message import LEARNER, LEASE, LINEARIZABLE, REMOVED, STALE, VOTER
 
 _CAPITALS = re.compile(r"[A-Z]+(?:\.\.)?")
 ALL, FIRST, LAST = slice(None), slice(1), slice(-1, None)  # which of several frames

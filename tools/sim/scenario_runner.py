@@ -7,9 +7,9 @@ or the radio are in tools.sim.actions, those that print are in tools.sim.scenari
 import re
 from dataclasses import dataclass
 
-from firmware.storage.journal import Journal
-from raft.database import add_command, cas_command, set_command
-from raft.message import (
+from raftnow.firmware.storage.journal import Journal
+from raftnow.raft.database import add_command, cas_command, set_command
+from raftnow.raft.message import (
     CANDIDATE,
     COMMAND,
     FOLLOWER,
@@ -17,11 +17,11 @@ from raft.message import (
     VOTER,
     identity,
 )
-from tools.sim.actions import Actions, Proposal
-from tools.sim.faults import settle
-from tools.sim.scenario_output import ScenarioOutput, SentFrame, check_kind
-from tools.sim.scenario_parser import ALL, LAST, CommandError, find, form
-from tools.sim.world import World
+from raftnow.tools.sim.actions import Actions, Proposal
+from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.scenario_output import ScenarioOutput, SentFrame, check_kind
+from raftnow.tools.sim.scenario_parser import ALL, LAST, CommandError, find, form
+from raftnow.tools.sim.world import World
 
 LIMIT_MS = 5000  # how long `until` waits at most
 ELECTION_LIMIT_MS = 2000

@@ -6,10 +6,10 @@ All numbers are microseconds. docs/inside.md shows them, and where they come fro
 
 from collections import namedtuple
 
-from firmware.storage.ringstore import RingStore
-from raft.message import VOTE, VOTE_REQUEST
-from raft.wire import WITH_ENTRIES
-from tools.sim.memory_flash import MemoryFlash
+from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.raft.message import VOTE, VOTE_REQUEST
+from raftnow.raft.wire import WITH_ENTRIES
+from raftnow.tools.sim.memory_flash import MemoryFlash
 
 Part = namedtuple("Part", "us what source")
 

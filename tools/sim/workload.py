@@ -3,7 +3,7 @@
 Most of them have a value that no other has, so that each can be recognised where it is applied.
 """
 
-from raft.database import (
+from raftnow.raft.database import (
     NAME_MAX,
     TEXT_MAX,
     add_command,

@@ -18,16 +18,16 @@ from random import Random
 from struct import pack
 from typing import Any
 
-from firmware.storage.store import JournalDamaged
-from host_ui.client.database import contents
-from raft.membership import VOTERS_MAX
-from raft.message import LEADER
-from tools.sim.actions import Actions
-from tools.sim.air import Air
-from tools.sim.board import Board, PowerCut, chip_of, reader
-from tools.sim.checks import Checks, Violation
-from tools.sim.rates import MBITS
-from tools.sim.timing import AWAKE_MS, SLEEPS, Timing
+from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.host_ui.client.database import contents
+from raftnow.raft.membership import VOTERS_MAX
+from raftnow.raft.message import LEADER
+from raftnow.tools.sim.actions import Actions
+from raftnow.tools.sim.air import Air
+from raftnow.tools.sim.board import Board, PowerCut, chip_of, reader
+from raftnow.tools.sim.checks import Checks, Violation
+from raftnow.tools.sim.rates import MBITS
+from raftnow.tools.sim.timing import AWAKE_MS, SLEEPS, Timing
 
 CLUSTER = "simulated"
 OUTSIDER = b"\x02client"[:6]

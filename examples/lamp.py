@@ -1,0 +1,17 @@
+"""A lamp and a button on every board. Each button switches all lamps."""
+
+import asyncio
+
+from machine import Pin
+
+from raftnow.raft.message import STALE
+
+
+async def main(cluster):
+    lamp, button = Pin(2, Pin.OUT), Pin(0, Pin.IN, Pin.PULL_UP)
+    while True:
+        lamp.value(await cluster.get("lamp", STALE))
+        if not button.value():
+            await cluster.set("lamp", 1 - lamp.value())
+            await asyncio.sleep(0.5)
+        await asyncio.sleep(0.05)

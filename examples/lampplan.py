@@ -1,0 +1,59 @@
+"""A state machine of your own: all boards share how bright a lamp is at each time of the day."""
+
+from binascii import crc32
+from struct import pack, unpack
+
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL
+
+TIMES_MAX = 48
+FORGET = 255
+
+
+def set_command(minute, percent):
+    """From `minute` of the day on, the lamp has `percent` of its light. FORGET deletes this
+    time."""
+    if not 0 <= minute < 1440 or not (0 <= percent <= 100 or percent == FORGET):
+        raise ValueError("a plan has a minute 0..1439 and 0..100 percent")
+    return pack("<HB", minute, percent)
+
+
+class LampPlan:
+    """The minutes of the day at which the light changes, each with the new percentage."""
+
+    def __init__(self):
+        self.plan = {}
+
+    def check(self, command):
+        if len(command) != 3:
+            return BAD_COMMAND
+        minute, percent = unpack("<HB", command)
+        return COMMITTED if minute < 1440 and (percent <= 100 or percent == FORGET) else BAD_COMMAND
+
+    def apply(self, command):
+        if self.check(command) != COMMITTED:
+            return BAD_COMMAND
+        minute, percent = unpack("<HB", command)
+        if percent == FORGET:
+            self.plan.pop(minute, None)
+        elif minute not in self.plan and len(self.plan) == TIMES_MAX:
+            return FULL
+        else:
+            self.plan[minute] = percent
+        return COMMITTED
+
+    def get(self, minute):
+        return self.plan.get(minute)
+
+    def snapshot(self):
+        return b"".join([set_command(minute, self.plan[minute]) for minute in sorted(self.plan)])
+
+    def restore(self, image):
+        fresh = LampPlan()
+        for at in range(0, len(image), 3):
+            fresh.apply(image[at : at + 3])
+        if fresh.snapshot() != image:
+            raise ValueError("not the snapshot of a LampPlan")
+        self.plan = fresh.plan
+
+    def digest(self):
+        return crc32(self.snapshot()) & 0x3FFFFFFF

@@ -1,0 +1,257 @@
+"""The command line of the test rigs: `python -m rigs --help`."""
+
+import json
+import os
+import time
+from typing import Annotated, NoReturn
+
+import typer
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.printing import say
+from raftnow.tools.cli.common import fail, has_screen, progress
+
+group = typer.Typer(add_completion=False, no_args_is_help=True, pretty_exceptions_enable=False)
+
+
+def report(result: dict) -> NoReturn:
+    """Print `result` as one line of JSON, and exit with 0 if it is `ok`, else with 1."""
+    say(json.dumps(result))
+    raise typer.Exit(0 if result["ok"] else 1)
+
+
+@group.command()
+def sim(
+    seed: Annotated[int, typer.Option(help="The same number gives exactly the same run.")] = 1,
+    boards: Annotated[
+        int, typer.Option(min=0, max=20, help="The number of boards; 0: the seed chooses.")
+    ] = 0,
+    seconds: Annotated[float, typer.Option(min=0.1, help="Simulated seconds with faults.")] = 30,
+    record: Annotated[str, typer.Option(help="Record the run to this new file.")] = "",
+    only: Annotated[
+        str, typer.Option(help="Only these kinds of faults, for example: replays,loss")
+    ] = "",
+):
+    """One run of the simulator, with random faults and all checks.
+
+    With --only replays --seconds 3600, an attacker plays back old frames for an
+    hour. The last line is a JSON object.
+    """
+    from raftnow.tools.sim import campaign
+
+    try:
+        report(campaign.run(seed, boards, seconds, record, only))
+    except ValueError as error:
+        fail(str(error))
+
+
+@group.command()
+def fuzz(
+    runs: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 200,
+    boards: Annotated[
+        int, typer.Option(min=0, max=20, help="The number of boards; 0: 3, 5 or 7.")
+    ] = 0,
+    seconds: Annotated[
+        float, typer.Option(min=1, help="Simulated seconds with faults in each run.")
+    ] = 30,
+    seed: Annotated[
+        int, typer.Option(min=0, help="The seed of the first run; 0: a new one each time.")
+    ] = 0,
+):
+    """Many runs of the simulator with random faults, until one breaks a rule of Raft.
+
+    With 100 runs or more, every kind of event must happen in 30 % of them. The
+    last line is a JSON object.
+    """
+    from raftnow.tools.sim import campaign
+
+    seed = seed or int(time.time())
+    progress("the first seed is %d" % seed)
+    report(campaign.fuzz(runs, boards, seconds, seed))
+
+
+@group.command()
+def shrink(
+    seed: Annotated[int, typer.Argument(help="The seed of a run that failed in 'fuzz'.")],
+    boards: Annotated[int, typer.Option(min=0, max=20, help="As in that run.")] = 0,
+    seconds: Annotated[float, typer.Option(min=1, help="As in that run.")] = 30,
+    limit: Annotated[float, typer.Option(min=1, help="Stop trying after this many seconds.")] = 600,
+):
+    """Make a short scenario of a run that failed, and print it."""
+    from rigs import shrink as shrinker
+
+    try:
+        say(shrinker.shrink(seed, boards, seconds, limit, progress))
+    except shrinker.NotShrunk as error:
+        fail(str(error))
+
+
+@group.command()
+def explore(
+    states: Annotated[int, typer.Option(min=1, help="Stop after this many states.")] = 1_500_000,
+    seconds: Annotated[float, typer.Option(min=1, help="Stop after this many seconds.")] = 600,
+):
+    """Try every state that three boards can reach, up to a limit.
+
+    The last line is a JSON object.
+    """
+    from rigs.explore.search import explore as run
+
+    report(run(states, seconds))
+
+
+@group.command()
+def mutants(
+    only: Annotated[str, typer.Option(help="Only those with this text in their name.")] = "",
+):
+    """Put known bugs into the core, one at a time: the tests must notice each.
+
+    It prints a line for each bug. The last line is a JSON object.
+    """
+    from raftnow.tools.sim.mutants import CatalogueError
+    from rigs.mutants.campaign import mutants as run
+
+    try:
+        report(run(only))
+    except CatalogueError as error:
+        fail(str(error))
+
+
+@group.command()
+def powercuts(
+    seeds: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 200,
+    first_seed: Annotated[int, typer.Option(min=0, help="The seed of the first run.")] = 1,
+):
+    """Cut the power before and during every write to flash: no data may be lost.
+
+    The last line is a JSON object.
+    """
+    from rigs import powercuts as campaign
+
+    report(campaign.run(seeds, first_seed, progress))
+
+
+@group.command()
+def bench(
+    name: Annotated[
+        list[str] | None, typer.Option(help="Only this benchmark. Repeat it for more.")
+    ] = None,
+):
+    """Measure airtime, latency and recovery in the simulator.
+
+    Each benchmark prints a table, and writes build/bench/NAME.json. The last
+    line is a JSON object.
+    """
+    from rigs.bench import report as benchmarks
+
+    try:
+        report(benchmarks.bench(name or ()))
+    except ValueError as error:
+        fail(str(error))
+
+
+@group.command()
+def ram():
+    """Measure how much of a board's memory raftnow needs, with the official MicroPython.
+
+    It prints a line for each module. The last line is a JSON object; `ok` is
+    false if something needs too much.
+    """
+    from rigs.ram import measure
+
+    report(measure.measure(progress))
+
+
+@group.command()
+def soak(
+    minutes: Annotated[float, typer.Option(min=0.05, help="Minutes with faults.")] = 2,
+    seed: Annotated[
+        int, typer.Option(min=-1, help="The same number gives the same faults; -1: new ones.")
+    ] = -1,
+    boards: Annotated[int, typer.Option(min=1, max=20, help="The number of boards.")] = 5,
+    calm: Annotated[
+        bool, typer.Option("--calm", help="Without faults: then the leader must not change.")
+    ] = False,
+):
+    """Test virtual boards with random faults, and check all answers to clients.
+
+    It prints a line for each fault. The last line is a JSON object.
+    """
+    from rigs.virtual import soak as soak_module
+
+    report(soak_module.run(minutes, None if seed < 0 else seed, progress, boards, calm))
+
+
+@group.command()
+def home(
+    deaths: Annotated[int, typer.Option(min=1, help="The number of power cuts.")] = 20,
+    minutes: Annotated[
+        float, typer.Option(min=0, help="Let router and broker fail instead, for this long.")
+    ] = 0,
+    seed: Annotated[int, typer.Option(help="It decides how these fail.")] = 1,
+):
+    """Test virtual boards with a real MQTT broker, while the board that uses it loses power.
+
+    This needs the program mosquitto. It prints a line for each fault. The last
+    line is a JSON object.
+    """
+    from rigs.virtual import home as homes
+
+    report(homes.trouble(minutes, seed, progress) if minutes else homes.serve(deaths, progress))
+
+
+@group.command()
+def assistant(
+    hass: Annotated[str, typer.Option(help="The program of Home Assistant.")] = "hass",
+    seconds: Annotated[
+        float, typer.Option(min=0, help="Leave it running for this many seconds, to look at it.")
+    ] = 0,
+):
+    """Test virtual boards with a real Home Assistant, while boards lose power.
+
+    This needs the program mosquitto, and the package homeassistant in its own
+    environment. The last line is a JSON object.
+    """
+    from rigs.virtual import assistant as assistants
+
+    report(assistants.run(hass, seconds, progress))
+
+
+@group.command()
+def rewrite():
+    """Update the generated parts of docs/ and the output in the scenario files."""
+    from raftnow.tools.sim import scenario
+    from rigs import scenarios
+    from rigs.bench import report
+    from rigs.docs import tables
+
+    for path in tables.DOCUMENTS:
+        path.write_text(tables.rewritten(path, path.read_text()))
+    report.write_document()
+    try:
+        for story in scenarios.load_all():
+            story.rewrite()
+    except scenario.ScenarioError as error:
+        fail(str(error))
+
+
+@group.command()
+def pictures():
+    """Take the pictures in docs/ from the running demo."""
+    if not has_screen():
+        os.environ["QT_QPA_PLATFORM"] = "offscreen"
+    from rigs.docs import browsing, film, pictures
+
+    try:
+        pictures.take(pictures.FOLDER)
+        film.shoot(pictures.FOLDER / film.NAME)
+        browsing.take(pictures.FOLDER)
+    except (browsing.NoBrowser, pictures.PictureError) as error:
+        fail(str(error))
+
+
+if __name__ == "__main__":
+    try:
+        group()
+    except UserError as error:
+        fail(error)

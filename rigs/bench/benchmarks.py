@@ -1,0 +1,296 @@
+"""The benchmarks. Each returns a dict with a few results, and "rows", a list of dicts for a table.
+Its docstring explains the table."""
+
+from statistics import median, quantiles
+
+from raftnow.raft.membership import VOTERS_MAX
+from raftnow.raft.message import ACK, APPEND, BUSY, COMMITTED
+from raftnow.tools.sim.timing import LOOPS, SLEEPS, SPINS, TABLE
+from rigs.bench.cluster import BenchCluster
+
+BOARDS = (3, 5, 7, 10, 15)
+LOSSES = (0.0, 0.05, 0.1, 0.2)
+_FAILOVERS = ((0.0, SPINS), (0.05, SPINS), (0.05, SLEEPS), (0.2, SPINS))  # loss, loop
+_JUDGED = 5  # the results with this number of boards are compared with our goals
+_IDLE_MS = 20_000
+
+
+def airtime(writes=100, boards=BOARDS, losses=LOSSES):
+    """Airtime for each committed write, if each waits for the one before. `floor`: the least that
+    is possible, one data frame and the acks of a majority. `idle_share`: the share of the channel
+    that a cluster uses while nobody writes."""
+    rows = []
+    for count in boards:
+        for loss in losses:
+            cluster = BenchCluster(count, loss)
+            cluster.warm_up()
+            idle = _idle_share(cluster, _IDLE_MS)
+            cluster.cost_us(lambda cluster=cluster: cluster.write(cluster.world.leader()))
+            floor_us = cluster.air_us(APPEND) + min(count, VOTERS_MAX) // 2 * cluster.air_us(ACK)
+            per_write_us = cluster.cost_us(
+                lambda cluster=cluster: [cluster.write(me) for me in cluster.proposers(writes)],
+                writes,
+            )
+            rows.append(
+                {
+                    "boards": count,
+                    "loss": loss,
+                    "us_per_write": round(per_write_us),
+                    "floor_us": floor_us,
+                    "ratio_floor": round(per_write_us / floor_us, 3),
+                    "idle_share": round(idle, 4),
+                }
+            )
+    judged = [row for row in rows if row["boards"] == _JUDGED and not row["loss"]]
+    top = {"ratio_floor": judged[0]["ratio_floor"]} if judged else {}
+    return {**top, "rows": rows}
+
+
+def latency(writes=200, boards=BOARDS):
+    """Milliseconds until a write is answered at the leader, at a follower, and until all boards
+    have applied it, without loss. `yardstick`: the least that is possible, one data frame, one
+    write to flash, the acks of a majority, and the processor's time for them."""
+    rows = []
+    for count in boards:
+        for loop in LOOPS:
+            cluster = BenchCluster(count, loop=loop)
+            cluster.warm_up()
+            yardstick_ms = _yardstick_us(cluster, count) / 1000
+            at = {"leader": [], "follower": [], "all": []}
+            for me in cluster.proposers(writes):
+                where = "leader" if me == cluster.world.leader() else "follower"
+                asked = cluster.write(me)
+                at[where].append(asked.took_ms)
+                cluster.wait(
+                    lambda cluster=cluster, index=asked.index: _all_applied(cluster, index)
+                )
+                at["all"].append((cluster.world.now_us - asked.at_us) / 1000)
+            row = {"boards": count, "loop": loop}
+            for where, times_ms in at.items():
+                row |= spread(where, times_ms)
+            row["yardstick"] = round(yardstick_ms, 3)
+            row["ratio"] = round(row["leader_median"] / yardstick_ms, 3)
+            rows.append(row)
+    judged = [row for row in rows if (row["boards"], row["loop"]) == (_JUDGED, SPINS)]
+    return {**({"ratio": judged[0]["ratio"]} if judged else {}), "rows": rows}
+
+
+def _yardstick_us(cluster, boards):
+    """The least time for a write at the leader, with frames as long as in a real write. The leader
+    reads an ack while the next one is on the air."""
+    cluster.lengths.clear()
+    cluster.write(cluster.world.leader())
+    cost = {name: part.us for name, part in TABLE.items()}
+    write_us = 2 * cost["program"] + (cluster.lengths[APPEND] - 50) * cost["byte"]
+    data_us = cost["encode"] + cost["entry"] + cluster.air_us(APPEND)
+    hear_us = cost["decode"] + cost["entry"] + cost["handle"]
+    ack_us = cost["encode"] + cluster.air_us(ACK)
+    read_us = max(cost["decode"] + cost["handle"], cluster.air_us(ACK))
+    core_us = cost["own"] + cost["core"] + cost["command"] + 3 * cost["work"]
+    acks = min(boards, VOTERS_MAX) // 2
+    return data_us + hear_us + write_us + ack_us + acks * read_us + core_us
+
+
+def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, boards=5):
+    """Writes that are committed per second, if all boards together offer so many. `cap`: the limit
+    for airtime, percent. `busy`: writes that were refused. `fairness`: writes of the board with the
+    fewest, divided by those of the board with the most. `reserve`: `full` if flash sectors were
+    erased before, `none` as after a long load; then the leader hands over once."""
+    rows = []
+    for percent, reserve in ((30, "full"), (100, "full"), (30, "none"), (100, "none")):
+        for rate in offered if reserve == "full" else offered[-3:]:
+            cluster = BenchCluster(boards, airtime_percent=percent)
+            cluster.warm_up()
+            cluster.rested()
+            if reserve == "none":
+                cluster.tire()
+            before_us, terms = cluster.busy_us(), len(cluster.world.checks.leaders)
+            asked = cluster.flood(rate, seconds)
+            busy = (cluster.busy_us() - before_us) / (seconds * 1e6)
+            done = [sum(_is_done(a, me) for a in asked) for me in cluster.world.boards]
+            rows.append(
+                {
+                    "cap": percent,
+                    "reserve": reserve,
+                    "offered": rate,
+                    "committed": round(sum(done) / seconds, 1),
+                    "busy": sum(a.code == BUSY for a in asked),
+                    "airtime_share": round(busy, 3),
+                    "fairness": round(min(done) / max(done), 3) if max(done) else 0.0,
+                    "elections": len(cluster.world.checks.leaders) - terms,
+                }
+            )
+    return {"most_committed": max(row["committed"] for row in rows), "rows": rows}
+
+
+def _is_done(asked, me):
+    return asked.board == me and asked.code == COMMITTED
+
+
+def _all_applied(cluster, index):
+    return all(board.raft.applied_index >= index for board in cluster.world.alive())
+
+
+def failover(deaths=1000, boards=5, cases=_FAILOVERS):
+    """Milliseconds from the last frame of a leader that loses power to the next leader, and to the
+    next committed write. `split`: the share of elections that took more than one term."""
+    rows = []
+    for loss, loop in cases:
+        cluster = BenchCluster(boards, loss, loop=loop)
+        leads, writes, split = [], [], 0
+        for _ in range(deaths):
+            dead = cluster.world.leader()
+            term = cluster.world.boards[dead].raft.term
+            cluster.world.crash(dead)
+            last_us = cluster.last_us[dead]
+            cluster.wait(cluster.world.leader)
+            leads.append((cluster.world.now_us - last_us) / 1000)
+            split += cluster.world.boards[cluster.world.leader()].raft.term > term + 1
+            cluster.write(cluster.world.leader())
+            writes.append((cluster.world.now_us - last_us) / 1000)
+            cluster.world.restart(dead)
+            cluster.settled()
+            cluster.world.run(cluster.world.random.randrange(200))
+        row = {"loss": loss, "loop": loop, "deaths": deaths, "split": round(split / deaths, 4)}
+        for what, times_ms in (("leader", leads), ("write", writes)):
+            row |= spread(what, times_ms)
+        rows.append(row)
+    judged = [row for row in rows if (row["loss"], row["loop"]) == (0.05, SPINS)]
+    top = {"median_ms": judged[0]["leader_median"], "p99_ms": judged[0]["leader_p99"]}
+    return {**(top if judged else {}), "rows": rows}
+
+
+def hand_over(times=200, boards=5, losses=(0.0, 0.05)):
+    """Milliseconds for a write at a follower, while the leader hands over (as before a planned
+    restart), and while it stays."""
+    rows = []
+    for loss in losses:
+        cluster = BenchCluster(boards, loss)
+        cluster.warm_up()
+        took_ms = {"stays": [], "leaves": []}
+        for number in range(2 * times):
+            leader = cluster.world.leader()
+            writer = [me for me in cluster.world.boards if me != leader][number // 2 % (boards - 1)]
+            leaves = number % 2
+            if leaves:
+                cluster.world.boards[leader].driver.hand_over()
+                cluster.world.run(1)
+            began_us = cluster.world.now_us
+            cluster.write(writer)
+            took_ms["leaves" if leaves else "stays"].append(
+                (cluster.world.now_us - began_us) / 1000
+            )
+            cluster.settled()
+            cluster.world.run(cluster.world.random.randrange(200))
+        row = {"loss": loss}
+        for what, all_ms in took_ms.items():
+            row |= spread(what, all_ms)
+        rows.append(row)
+    return {"median_ms": rows[0]["leaves_median"], "rows": rows}
+
+
+def jam(runs=10, boards=5, seconds=10):
+    """For ten seconds, 90 % of all frames are lost, while all boards write. `lost`: acknowledged
+    writes that are missing later. `leader`: milliseconds until there is a leader again."""
+    leads, committed, lost = [], 0, 0
+    for seed in range(1, runs + 1):
+        cluster = BenchCluster(boards, seed=seed)
+        cluster.warm_up()
+        cluster.world.lose(0.9)
+        asked = cluster.flood(20, seconds)
+        cluster.world.lose(0)
+        ends_us = cluster.world.now_us
+        cluster.wait(cluster.world.leader)
+        leads.append((cluster.world.now_us - ends_us) / 1000)
+        cluster.settled()
+        said = [a for a in asked if a.code == COMMITTED]
+        committed += len(said)
+        log = cluster.world.checks.committed
+        lost += sum(not any(a.command in entry[2] for entry in log) for a in said)
+    row = {"runs": runs, "committed": committed, "lost": lost}
+    row |= spread("leader", leads)
+    row["leader_most"] = round(max(leads), 3)
+    return {"lost": lost, "leader_most_ms": row["leader_most"], "rows": [row]}
+
+
+def catch_up(
+    distances=((5, 0), (10, 0), (30, 0), (100, 0), (300, 0), (300, 30)),
+    boards=7,
+    repeats=3,
+    absent=(1, 3),
+):
+    """Seconds until boards that were off have all data again, and the airtime for that. `missed`:
+    the writes that they missed. `texts`: long texts in the database. `boards`: how many were off. A
+    board that missed more than the log keeps gets a snapshot."""
+    rows = []
+    for missed, texts in distances:
+        for count in absent:
+            times_s, used_ms, snapshots = [], [], 0
+            for seed in range(1, repeats + 1):
+                cluster = BenchCluster(boards, seed=seed)
+                cluster.fill(texts)
+                idle = _idle_share(cluster, 1000)
+                off = [me for me in cluster.world.boards if me != cluster.world.leader()][:count]
+                for me in off:
+                    cluster.world.crash(me)
+                for _ in range(missed):
+                    cluster.write(cluster.world.leader())
+                installed = cluster.world.checks.counts["installed"]
+                before_us, began_us = cluster.busy_us(), cluster.world.now_us
+                for me in off:
+                    cluster.world.restart(me)
+                cluster.settled()
+                passed_us = cluster.world.now_us - began_us
+                times_s.append(passed_us / 1e6)
+                used_ms.append((cluster.busy_us() - before_us - idle * passed_us) / 1000)
+                snapshots += cluster.world.checks.counts["installed"] - installed
+            rows.append(
+                {
+                    "missed": missed,
+                    "texts": texts,
+                    "boards": count,
+                    "seconds": round(median(times_s), 3),
+                    "airtime_ms": round(median(used_ms), 1),
+                    "snapshots": snapshots,
+                }
+            )
+    return {"rows": rows}
+
+
+def _idle_share(cluster, ms):
+    """The share of the channel that is used while nobody writes for `ms`."""
+    return cluster.cost_us(lambda: cluster.world.run(ms), 1000 * ms)
+
+
+def rooms(writes=200, starts=40):
+    """Milliseconds until boards that start together have a leader: the slowest of many starts, half
+    of them with 10 % loss. And milliseconds until a write is answered, at the leader and at other
+    boards. `ratio`: how much slower a write is if 15 learners listen to five voters."""
+    rows = []
+    for voters, boards in ((5, 5), (5, 20), (7, 20)):
+        seeds = range(1, starts + 1)
+        first_ms = [
+            BenchCluster(boards, loss, seed, voters=voters).first_leader_ms
+            for seed in seeds
+            for loss in (0, 0.1)
+        ]
+        cluster = BenchCluster(boards, voters=voters)
+        cluster.warm_up()
+        leader, others = [], []
+        for me in cluster.proposers(writes):
+            times_ms = leader if me == cluster.world.leader() else others
+            asked = cluster.write(me)
+            times_ms.append(asked.took_ms)
+            cluster.world.run(cluster.world.random.randrange(100))
+        row = {"voters": voters, "boards": boards, "first_leader": round(max(first_ms))}
+        for where, times_ms in (("leader", leader), ("other", others)):
+            row |= spread(where, times_ms)
+        rows.append(row)
+    alone, crowded = [row["leader_median"] for row in rows[:2]]
+    return {"ratio": round(crowded / alone, 3), "rows": rows}
+
+
+def spread(what, times_ms):
+    """Median and p99 of `times_ms`, as columns of the table."""
+    p99 = quantiles(times_ms, n=100, method="inclusive")[98]
+    return {what + "_median": round(median(times_ms), 3), what + "_p99": round(p99, 3)}

@@ -1,0 +1,156 @@
+"""The simulated cluster for benchmarks: boards that are close together, and a radio with carrier
+sense and collisions."""
+
+from math import cos, pi, sin
+
+from raftnow.firmware.radio.airtime import FAR
+from raftnow.firmware.storage import ringstore
+from raftnow.raft.database import TEXT_MAX, set_command
+from raftnow.raft.membership import VOTERS_MAX
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.sim.rates import MBITS, airtime_us
+from raftnow.tools.sim.timing import SPINS, Timing
+from raftnow.tools.sim.world import World
+
+_RADIUS_M = 5.0  # all hear each other well
+_LIMIT_MS = 20_000
+
+
+class BenchCluster:
+    """`boards` boards, of which `voters` vote. `loss`: the share of frames (0..1) that a receiver
+    misses. `loop`: see tools.sim.timing. `slow`: the boards with an ESP32-C6, which always sends at
+    1 Mbit/s. `settings`: of the boards' config. All checks of the simulator run."""
+
+    def __init__(
+        self,
+        boards,
+        loss=0.0,
+        seed=1,
+        loop=SPINS,
+        slow=(),
+        voters=VOTERS_MAX,
+        **settings,
+    ):
+        self.world = world = World(
+            seed,
+            boards,
+            boot_spread_ms=0,
+            drift_ppm=0,
+            settings=settings,
+            timing=Timing(loop),
+            voters=voters,
+        )
+        world.air.use("radio")
+        for me in slow:
+            world.boards[me].rate = FAR
+        self._place(boards)
+        if loss:
+            world.lose(loss)
+        self.mbits = MBITS[world.boards[1].rate]
+        self._written = 0
+        self.last_us = {}  # board -> when it gave its last frame to the radio
+        world.hear_all(self._heard)
+        self.lengths = {}  # type of frame -> length of the longest one
+        self.wait(world.leader)
+        self.first_leader_ms = world.now_ms  # all boards are switched on at 0
+        self.wait(lambda: len(self._members()) == boards)
+        self.settled()
+
+    def _place(self, boards):
+        for me in self.world.boards:
+            angle = 2 * pi * me / boards
+            x, y = _RADIUS_M * cos(angle), _RADIUS_M * sin(angle)
+            self.world.place(me, round(x, 1), round(y, 1))
+
+    def _members(self):
+        leader = self.world.leader()
+        return self.world.boards[leader].raft.configuration.members if leader else ()
+
+    def _heard(self, frame):
+        self.last_us[frame[4]] = self.world.now_us
+        kind = frame[1]
+        self.lengths[kind] = max(self.lengths.get(kind, 0), len(frame))
+
+    def air_us(self, kind):
+        """The airtime of the longest frame of this `kind`."""
+        return airtime_us(self.lengths[kind], self.mbits)
+
+    def cost_us(self, act, count=1):
+        """The airtime that `act()` uses, divided by `count`."""
+        self.lengths.clear()
+        before_us = self.busy_us()
+        act()
+        return (self.busy_us() - before_us) / count
+
+    def settled(self):
+        """Let time pass until there is a leader and all logs are equal."""
+        world = self.world
+        self.wait(lambda: world.leader() and world.checks.all_equal())
+
+    def rested(self):
+        """Let time pass until all boards have erased the flash sectors that they need next."""
+        self.wait(self.world.is_rested)
+
+    def tire(self):
+        """Simulate a long load: no board has an erased flash sector left."""
+        for board in self.world.alive():
+            store = board.driver.journal.store
+            for sector in range(store.sectors):
+                if store._uses[sector] == ringstore._READY:
+                    store._use(sector, ringstore._DIRTY)
+
+    def wait(self, predicate):
+        """Let time pass until `predicate()`. Raises RuntimeError if that takes too long."""
+        if not self.world.run_until_true(predicate, _LIMIT_MS):
+            raise RuntimeError("the simulated boards took too long")
+
+    def busy_us(self):
+        """For how long the channel was in use so far. A collision counts once."""
+        return sum(channel["busy_us"] for channel in self.world.air.stats()["channels"].values())
+
+    def warm_up(self):
+        """Make each board write once, which opens its session: so later writes cost only
+        themselves."""
+        for me in self.world.boards:
+            self.write(me)
+
+    def fill(self, texts):
+        """Write this many texts of 128 bytes to the database."""
+        for number in range(texts):
+            self.write(self.world.leader(), set_command("text %d" % number, "x" * TEXT_MAX))
+
+    def write(self, me, command=None):
+        """Propose `command`, or else some change, at board `me`, until it is committed. Returns the
+        Proposal."""
+        while True:
+            self._written += 1
+            usual = set_command(self._written % 5, self._written)
+            asked = self.world.propose(me, command or usual)
+            self.wait(lambda asked=asked: asked.code is not None)
+            if asked.code == COMMITTED:
+                return asked
+            self.wait(self.world.leader)
+
+    def flood(self, rate, seconds):
+        """Let the boards propose changes in turn, `rate` per second in total, without waiting for
+        answers. Returns the list of Proposals."""
+        asked = []
+        boards = list(self.world.boards)
+        for number in range(int(rate * seconds)):
+            self._written += 1
+            me = boards[number % len(boards)]
+            asked.append(self.world.propose(me, set_command(self._written % 5, self._written)))
+            self.world.run(1000 / rate)
+        return asked
+
+    def proposers(self, count):
+        """The ids of `count` boards: the leader and a follower in turn."""
+        followers = 0
+        for number in range(count):
+            leader = self.world.leader()
+            others = [me for me in self.world.boards if me != leader]
+            if number % 2 == 0 or not others:
+                yield leader or others[0]
+            else:
+                yield others[followers % len(others)]
+                followers += 1

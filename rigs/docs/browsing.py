@@ -1,0 +1,97 @@
+"""Takes the pictures of the page in docs/: `raftnow web` with the demo, in Chromium."""
+
+import contextlib
+import os
+import pathlib
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+
+from playwright.sync_api import Browser, Page, sync_playwright
+
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.build import DATA, ROOT
+from raftnow.tools.demo.demo import Demo
+
+CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
+QUIET = ("quic", "background-networking", "component-update", "sync", "gpu")
+PROGRAM = ROOT / "examples" / "lamp.py"
+WAIT_MS = 120_000  # on a busy computer, Python starts slowly in a browser
+# {file name: (width, height, part of the page)}
+SHOTS = {
+    "browser.png": (1100, 620, ""),
+    "phone.png": (390, 620, ""),
+    "wall.png": (900, 420, "#wall"),
+}
+
+
+class NoBrowser(Exception):
+    """There is no browser; the text says what to do."""
+
+
+@contextlib.contextmanager
+def chromium() -> Iterator[Browser]:
+    """Chromium without a window. Raises NoBrowser."""
+    if CHROMIUM is None:
+        raise NoBrowser("cannot find Chromium: install it, or set CHROMIUM to its path")
+    with sync_playwright() as playwright:
+        options = ["--disable-" + one for one in QUIET]
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=options)
+        yield browser
+        browser.close()
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return free.getsockname()[1]
+
+
+@contextlib.contextmanager
+def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
+    """Run `raftnow web` during this `with` block; gives its address."""
+    options = ["web", "--cluster", str(cluster_file), "--port", str(port)]
+    command = [sys.executable, "-m", "raftnow", *options]
+    with subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            address = "http://localhost:%d" % port
+            said = process.stderr.readline()
+            assert address in said, said
+            yield address + "/"
+        finally:
+            process.send_signal(signal.SIGINT)
+        assert process.wait(30) == 0, process.stderr.read()
+
+
+def leader(page: Page, other_than: int = 0) -> int:
+    """Wait until `page` shows a leader; returns its number."""
+    page.wait_for_function(
+        "old => /^Board [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",
+        arg=other_than or "none",
+        timeout=WAIT_MS,
+    )
+    return int(page.text_content("#title").split()[1])
+
+
+def take(folder: pathlib.Path) -> None:
+    """Save the pictures in `folder`: all lamps are on, and a leader is off. Raises NoBrowser."""
+    program = {PROGRAM.stem: PROGRAM.read_bytes()}
+    file = DATA / "pictures" / "cluster.toml"
+    with chromium() as browser, Demo(program=program, file=file) as demo:
+        with Link.to(demo.cluster) as link, serving(file, free_port()) as address:
+            link.set(None, "lamp", 1, 30)
+            link.set(None, "goal", 21, 30)
+            page = browser.new_page(color_scheme="light")
+            page.goto(address)
+            first = leader(page)
+            page.get_by_role("button", name="Board %d, leader" % first).click()
+            page.get_by_role("button", name="Kill").click()
+            leader(page, first)
+            for name, (width, height, part) in SHOTS.items():
+                page.set_viewport_size({"width": width, "height": height})
+                page.goto(address + part)
+                leader(page)
+                page.wait_for_timeout(2000)  # until nothing moves any more
+                page.screenshot(path=folder / name)

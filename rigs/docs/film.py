@@ -1,0 +1,66 @@
+"""Makes the film in README.md: a button switches on the lamps of all boards, then the leader loses
+power. The demo's boards run examples/lamp.py."""
+
+import pathlib
+
+from PIL import Image, ImageDraw, ImageFont, ImageQt
+from PyQt6.QtCore import QTimer
+from PyQt6.QtTest import QTest
+
+from raftnow.host_ui.window import theme
+from raftnow.tools.build import ROOT
+from rigs.docs.pictures import wait, window_of
+
+NAME = "lamp.gif"
+PROGRAM = ROOT / "examples" / "lamp.py"
+FRAME_MS = 100
+SIZE = 1366, 700  # of the window, pixels
+HEIGHT = 60  # of the text below, pixels
+INK = "#1b2027"
+
+
+def shoot(path: pathlib.Path) -> None:
+    """Run the demo, and save the film as `path`. Raises PictureError."""
+    shots, words = [], ""
+    with window_of(theme.LIGHT, SIZE, app=PROGRAM) as (_, window):
+        model, picture = window.model, window.picture
+        picture.hint = ""
+
+        def lit():
+            boards = picture.scene.boards.values()
+            return all(p["level"] for b in boards for p in b.parts if p["kind"] == "lamp")
+
+        QTest.qWait(3000)  # until all boards are heard
+        leader = model.leader()
+        timer = QTimer(interval=FRAME_MS, timeout=lambda: shots.append((picture.grab(), words)))
+        timer.start()
+        words = "Board %d leads. All lamps are off." % leader
+        QTest.qWait(2000)
+        other = next(node for node in model.nodes() if node != leader)
+        words = "Somebody presses the button of board %d." % other
+        window.select(other)
+        window.actions_by_name["press"].trigger()
+        wait(lit, "all lamps")
+        QTest.qWait(2500)
+        words = "Board %d, the leader, loses its power." % leader
+        window.faults.order("kill %d" % leader)
+        QTest.qWait(2000)
+        wait(lambda: model.leader() not in (None, leader), "the next leader")
+        words = "Board %d leads now. The other lamps have stayed on." % model.leader()
+        QTest.qWait(3500)
+        timer.stop()
+    size = shots[0][0].width(), shots[0][0].height() + HEIGHT  # later shots may be less high
+    frames = [_frame(size, *shot) for shot in shots]
+    colours = frames[len(frames) // 2].quantize(64)  # one palette: the file is a third as big
+    first, *others = [frame.quantize(palette=colours, dither=0) for frame in frames]
+    first.save(path, save_all=True, append_images=others, duration=FRAME_MS, loop=0)
+
+
+def _frame(size, picture, words):
+    """The window's `picture`, with the text `words` below it."""
+    above = ImageQt.fromqpixmap(picture)
+    frame = Image.new("RGB", size, above.getpixel((0, 0)))
+    frame.paste(above)
+    middle = size[0] // 2, size[1] - HEIGHT // 2
+    ImageDraw.Draw(frame).text(middle, words, INK, ImageFont.load_default(22), anchor="mm")
+    return frame

@@ -1,0 +1,50 @@
+"""Builds the install page, beside the folder `try` (demo_page.py) whose Python it uses:
+
+python -m rigs.docs.install_page build/site/install
+"""
+
+import json
+import shutil
+import sys
+from pathlib import Path
+
+from raftnow.tools.boards import firmware, images
+from raftnow.tools.build import ROOT
+from rigs.docs import demo_page
+
+PAGE = ROOT / "tools" / "install"
+OURS = ("boot.py", "tools/boards", "tools/install")
+# Packages that tools/boards imports. esptool cannot be imported without those of its command line.
+PACKAGES = ("esptool", "mpremote", "pyserial", "esp-pylib", "intelhex")
+PACKAGES += ("rich-click", "click", "rich")
+COMPILER = ("mpy-cross-v6.js", "mpy-cross-v6.wasm")
+
+
+def make(folder: Path) -> None:
+    """Write the page without its images to the new `folder`."""
+    shutil.copytree(PAGE, folder, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
+    demo_page.pack(folder / "install.zip", OURS, PACKAGES)
+    with demo_page.packages() as modules:
+        (folder / "mpy-cross").mkdir()
+        for name in COMPILER:
+            shutil.copy(modules / "@pybricks/mpy-cross-v6/build" / name, folder / "mpy-cross")
+    python = json.loads((folder.parent / "try" / "source.json").read_text())["bytes"]
+    size = python + (folder / "install.zip").stat().st_size
+    (folder / "source.json").write_text(json.dumps({"bytes": size}))
+
+
+def add_images(folder: Path) -> None:
+    """Write the images for all chips to the new `folder`: ours, and the official ones, for boards
+    that do not start with ours."""
+    folder.mkdir()
+    for kind in images.KINDS.values():
+        official = images.get(kind)
+        for start, image in ("official", official), ("raftnow", firmware.firmware_image(official)):
+            (folder / firmware.file_name(start, kind)).write_bytes(image.data)
+
+
+if __name__ == "__main__":
+    target = Path(sys.argv[1])
+    shutil.rmtree(target, ignore_errors=True)
+    make(target)
+    add_images(target / "images")

@@ -1,0 +1,129 @@
+"""The generated parts of docs/. They are made from the code, so they are always right."""
+
+from raftnow.collector import protocol
+from raftnow.firmware import led
+from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.raft import names, outcomes, wire
+from raftnow.tools.boards import images
+from raftnow.tools.boards.source import SIZE_MAX
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim import timing
+from raftnow.tools.sim.scenario import Scenario, found
+
+README = ROOT / "README.md"
+_DOCS = ROOT / "docs"
+PROTOCOL = _DOCS / "protocol.md"
+BENCHMARKS = _DOCS / "benchmarks.md"
+INSIDE = _DOCS / "inside.md"
+FIRST_BOARDS = _DOCS / "first-boards.md"
+TEACHING = _DOCS / "teaching.md"
+YOUR_PROGRAM = _DOCS / "your-program.md"
+_BEGIN = "<!-- made from the code: %s -->\n"
+_END = "<!-- end -->\n"
+
+
+def readme_parts():
+    """{name: Markdown} of every generated part of README.md."""
+    program = (ROOT / "examples" / "lamp.py").read_text()
+    return {"lamp": "```python\n%s```\n" % program}
+
+
+def protocol_tables():
+    """{name: Markdown} of every generated part of docs/protocol.md."""
+    made = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), "outcomes": _outcomes()}
+    for kind, name in names.TYPE_NAMES.items():
+        made[name] = _fields(wire.FIELDS[kind]) if wire.FIELDS[kind] else "No fixed fields.\n"
+        if _tail(kind):
+            made[name] += "\n%s.\n" % _tail(kind).capitalize()
+    made["refusals"] = markdown(("reason", "text"), sorted(protocol.REFUSED_TEXTS.items()))
+    return made
+
+
+def inside_tables():
+    """{name: Markdown} of every generated part of docs/inside.md."""
+    rows = [(part.what, part.us, part.source) for part in timing.TABLE.values()]
+    return {"chip": markdown(("what", "microseconds", "where from"), rows)}
+
+
+def first_boards_tables():
+    """{name: Markdown} of every generated part of docs/first-boards.md."""
+    rows = []
+    for state, pattern in led.PATTERNS:
+        steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
+        rows.append((state, "`%s`" % "".join("#" if on else "." for on in steps)))
+    places = [(kind.name, "`0x%x`" % kind.offset) for kind in images.KINDS.values()]
+    return {
+        "patterns": markdown(("the board", "its LED, for two seconds"), rows),
+        "addresses": markdown(("chip", "address"), places),
+    }
+
+
+def teaching_tables():
+    """{name: Markdown} of every generated part of docs/teaching.md."""
+    stories = [Scenario(found(name)) for name in LESSONS]
+    rows = [(story.question, "**%s.** %s" % (story.answer, story.moral)) for story in stories]
+    return {"lessons": markdown(("question", "what happens, and why"), rows)}
+
+
+def your_program_parts():
+    """{name: Markdown} of every generated part of docs/your-program.md."""
+    return {"size": "Compiled, a program may have %d KB.\n" % (SIZE_MAX // 1024)}
+
+
+# {document: the function that makes its parts}
+DOCUMENTS = {
+    README: readme_parts,
+    PROTOCOL: protocol_tables,
+    INSIDE: inside_tables,
+    FIRST_BOARDS: first_boards_tables,
+    TEACHING: teaching_tables,
+    YOUR_PROGRAM: your_program_parts,
+}
+
+
+def rewritten(path, text):
+    """`text` of the document at `path`, with new generated parts. Raises ValueError if a part is
+    missing."""
+    return with_parts(path, text, DOCUMENTS[path]())
+
+
+def with_parts(path, text, parts):
+    """`text` of the document at `path`, with these `parts`, {name: Markdown}. Raises ValueError if
+    one is missing."""
+    for name, table in parts.items():
+        begin = _BEGIN % name
+        head, found, rest = text.partition(begin)
+        if not found:
+            raise ValueError("docs/%s has no part '%s': add its two comments" % (path.name, name))
+        text = head + begin + table + _END + rest.partition(_END)[2]
+    return text
+
+
+def _fields(fields):
+    rows = [(name, wire.FORMATS[code][1], text) for name, code, text in fields]
+    return markdown(("field", "bytes", "meaning"), rows)
+
+
+def _tail(kind):
+    if kind in wire.WITH_ENTRIES:
+        return "then entries"
+    return "then free bytes" if kind in wire.WITH_BYTES else ""
+
+
+def _types():
+    rows = []
+    for kind, name in names.TYPE_NAMES.items():
+        size = wire.HEADER_SIZE + wire.BODY_SIZES[kind] + wire.TAG_SIZE
+        rows.append((kind, name, size, _tail(kind)))
+    return markdown(("type", "name", "bytes with header and tag", ""), rows)
+
+
+def _outcomes():
+    return markdown(("code", "meaning"), sorted(outcomes.OUTCOME_TEXTS.items()))
+
+
+def markdown(heads, rows):
+    """A table in Markdown."""
+    lines = ["| " + " | ".join(heads) + " |", "|" + "---|" * len(heads)]
+    lines += ["| " + " | ".join(str(cell) for cell in row) + " |" for row in rows]
+    return "\n".join(lines) + "\n"

@@ -1,0 +1,406 @@
+"""Three real cores as a state machine for a search. States are bytes, actions are tuples.
+
+A state has each core's memory and flash, the frames on their way, how much of the budget is used,
+and the history that the checks need: the leader of each term, and the committed entries.
+
+There is no clock. An action decides when a timer runs out, and when a leader notices that it hears
+no majority. Boards never wait because of a lease or after a restart. So more can happen here than
+on real boards; only the simulator tests leases.
+
+A step is that of the driver: one input, then the core's duties in order, until there are none left.
+The power may be cut between two steps, or in a step: before the flash write, or right after it.
+"""
+
+import marshal
+from functools import cache
+
+from raftnow.raft.core import Busy, Raft
+from raftnow.raft.database import Database
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import (
+    ACK,
+    APPEND,
+    CATCH_UP,
+    EVERYONE,
+    FOLLOWER,
+    LEADER,
+    NOBODY,
+    VOTE,
+    VOTE_REQUEST,
+    VOTER,
+    Message,
+    identity,
+)
+from raftnow.raft.names import TYPE_NAMES
+from raftnow.raft.replication import Follower
+from raftnow.raft.settings import Settings
+from raftnow.tools.sim.safety import SafetyChecks, Seen
+
+BOARDS = (1, 2, 3)
+FRAMES_MAX = 4  # on their way at the same time; if there are more, the oldest are lost
+_ROUNDS = 4
+_EXCHANGES = 6  # a leader must bring a follower up to date within so many
+_ALL = (1 << len(BOARDS)) - 1
+_LONG = 1_000_000
+
+# The fields that a core reads in each type of frame, without those that are about time.
+_FIELDS = {
+    APPEND: ("prev_index", "prev_term", "commit_index", "durable_index"),
+    ACK: ("dst", "flags", "index", "entry_term", "overheard"),
+    VOTE_REQUEST: ("last_index", "last_term", "flags"),
+    VOTE: ("flags",),
+    CATCH_UP: ("prev_index", "prev_term", "last_index", "last_term"),
+}
+_WITH_ENTRIES = (APPEND, CATCH_UP)
+
+# The attributes of a core that a state contains. The others are the same in every state, or are
+# times, or follow from these. A test checks that none is missing.
+_OF_CORE = ("term", "vote", "role", "leader", "commit_index", "sent_index")
+_OF_FOLLOWER = ("match_index", "joins_at")
+_OF_HEARD = ("agreed_index", "leader", "leader_commit")
+
+
+class Broken(Exception):
+    """A property does not hold: its name, and the facts."""
+
+
+KINDS = ("timeout", "propose", "crash", "duplicate", "beat", "lose_quorum")
+PROPOSE, CRASH = KINDS.index("propose"), KINDS.index("crash")
+
+
+class Model:
+    """`budget`: {one of KINDS: how often this action may happen on a path}."""
+
+    def __init__(self, budget):
+        self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
+        first = Configuration([(me, 1, VOTER, 0) for me in BOARDS])
+        settings = Settings(snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20)
+        self.cores = {me: Raft(me, 1, first, Database(), settings, lambda n: 0) for me in BOARDS}
+        for core in self.cores.values():
+            core.start(-_LONG)
+        self._judge = _Judge(self.cores)
+        self._message = Message()
+        self._seq = 1  # of the AppendEntries that an ack answers
+        self._brought_up = set()  # hashes of (leader, follower) that check_progress() has tried
+        # In this step: the frames sent, the flash, and the moments at which the power may be cut.
+        self._sent = []
+        self._durable = None
+        self._cuts = []
+
+    def initial(self):
+        """The state in which all boards are new."""
+        boards = tuple((pack(core), (0, NOBODY, ())) for core in self.cores.values())
+        return dump((boards, (), (0,) * len(self.budget), (), ()))
+
+    def actions(self, state):
+        """All actions that are possible in `state` (a result of `load`)."""
+        boards, frames, spent, leaders, _ = state
+        left = [kind for kind, most, n in zip(KINDS, self.budget, spent, strict=True) if n < most]
+        found = []
+        blank = [me for me in BOARDS if boards[me - 1] == _BLANK_BOARD]
+        for at, frame in enumerate(frames):
+            if at and frames[at - 1] == frame:
+                continue
+            me, content = frame
+            if me in blank and any((other, content) in frames for other in blank if other < me):
+                continue  # new boards are all alike: it is enough to try one of them
+            found.append(("deliver", frame))
+            if "duplicate" in left:
+                found.append(("duplicate", frame))
+        for me in BOARDS:
+            if me in blank[1:]:
+                continue
+            leads = boards[me - 1][0][2] == LEADER
+            kinds = ["propose", "beat", "lose_quorum"] if leads else ["timeout"]
+            if me not in blank:
+                kinds.append("crash")
+            found += [(kind, me) for kind in kinds if kind in left]
+        return found
+
+    def outcomes(self, state, action):
+        """The possible results of `action`: [(how, state)]. `how` is "", or when the power was cut:
+        "before the write" or "after the write". Raises Broken, AssertionError."""
+        boards, frames, spent, leaders, committed = state
+        kind = action[0]
+        frames = list(frames)
+        self._sent = []
+        self._cuts = []
+        if kind in KINDS:
+            spent = self._spend(spent, kind)
+        me = action[1]
+        if kind in ("deliver", "duplicate"):
+            me = action[1][0]
+            if kind == "deliver":
+                frames.remove(action[1])
+        before, self._durable = boards[me - 1]
+        past = (leaders, committed)
+        if kind == "crash":
+            packed = self._restarted(me, self._durable)
+            return [("", self._state(boards, me, packed, frames, [], spent, past, None))]
+        core = self.cores[me]
+        unpack(core, before, self._durable)
+        self._act(core, kind, action, spent)
+        self._duties(core)
+        after = self._state(boards, me, pack(core), frames, self._sent, spent, past, before)
+        found = [("", after)]
+        if spent[CRASH] < self.budget[CRASH]:
+            spent = self._spend(spent, "crash")
+            for how, durable, sent in self._cuts:
+                self._durable = durable
+                packed = self._restarted(me, durable)
+                cut = self._state(boards, me, packed, frames, sent, spent, past, None)
+                found.append((how, cut))
+        return found
+
+    def check_progress(self, state):
+        """Check that each leader brings each board up to date that answers it, if no frame is lost
+        from now on. Raises Broken, AssertionError."""
+        boards = state[0]
+        for me, leader in enumerate(boards, 1):
+            for other, follower in enumerate(boards, 1):
+                follows = other != me and follower[0][0] <= leader[0][0]  # has no higher term
+                if leader[0][2] == LEADER and follows:
+                    pair = hash((leader, follower))
+                    if pair not in self._brought_up:
+                        self._bring_up(self.cores[me], self.cores[other], leader, follower)
+                        self._brought_up.add(pair)
+
+    def _bring_up(self, leader, follower, *states):
+        for core, (packed, self._durable) in zip((leader, follower), states, strict=True):
+            unpack(core, packed, self._durable)
+        known = leader.followers[identity(follower.me, 1)]
+        # Assume the worst: the follower has answered everything, and the last repair was lost.
+        known.heard_seq = known.matched_seq = known.repair_seq = self._seq
+        for _ in range(_EXCHANGES):
+            self._seq += 1
+            leader.append_left(self._seq)
+            leader.send_in(0)
+            self._carry(leader, follower)
+            self._carry(follower, leader)
+            if known.match_index == leader.log.last_index:
+                if leader.log._entries == follower.log._entries:
+                    break
+        else:
+            what = "progress: leader %d does not bring board %d up to date in %d exchanges"
+            raise Broken(what % (leader.me, follower.me, _EXCHANGES))
+        self._duties(leader)  # empty the outbox: these frames do not belong to the next state
+        self._seq = 1
+
+    def _carry(self, sender, receiver):
+        """Everything that `sender` sends reaches only `receiver`."""
+        self._sent = []
+        self._duties(sender)
+        for dst, frame in self._sent:
+            if dst == receiver.me:
+                self._receive(receiver, frame)
+
+    # Steps
+
+    def _receive(self, core, frame):
+        message = self._message
+        message.type, message.src, message.term, values, entries = frame
+        message.dst = EVERYONE if message.type in (APPEND, VOTE_REQUEST) else core.me
+        message.heard_seq = self._seq
+        message.incarnation = message.dst_incarnation = 1
+        message.sender = identity(message.src, 1)
+        for name, value in zip(_FIELDS[message.type], values, strict=True):
+            setattr(message, name, value)
+        message.promise_ms = 0
+        message.asked = _ALL  # all send an ack; as any may get lost, that covers fewer acks, too
+        message.entries = list(entries)
+        if message.type == VOTE_REQUEST:
+            core.heard_leader_ms = -_LONG
+        if not core.step(message, 0):
+            raise Broken("board %d refuses a frame of another board: %s" % (core.me, frame))
+
+    def _act(self, core, kind, action, spent):
+        if kind in ("deliver", "duplicate"):
+            self._receive(core, action[1][1])
+        elif kind == "timeout":
+            core.election_at_ms = 0
+        elif kind == "propose":
+            try:
+                core.propose(b"%d" % spent[PROPOSE])
+            except Busy:
+                pass
+        elif kind == "beat":
+            core.heartbeat_at_ms = 0
+        elif kind == "lose_quorum":
+            core.become_follower(core.term, NOBODY)
+
+    def _duties(self, core):
+        """Do the core's duties as firmware.driver does. Records when the power may be cut."""
+        outbox = core.outbox
+        for _ in range(_ROUNDS):
+            if core.heard.wait_ms or core.heard.due_ms is not None:
+                core.heard.wait_ms = 0  # it does not wait: the frame itself may arrive late
+            core.tick(0)
+            if core.unsaved:
+                self._cuts.append(("before the write", self._durable, list(self._sent)))
+                self._durable = (core.term, core.vote, tuple(core.log._entries))
+                core.saved()
+                self._cuts.append(("after the write", self._durable, list(self._sent)))
+            outbox.drain(self._send(core), True)
+            core.apply(_applied)
+            if core.deadline_ms() > 0:
+                break
+
+    def _send(self, core):
+        def send(message):
+            values = tuple(getattr(message, name) for name in _FIELDS[message.type])
+            entries = tuple(message.entries) if message.type in _WITH_ENTRIES else ()
+            frame = (message.type, core.me, message.term, values, entries)
+            overheard = message.type == ACK
+            for dst in BOARDS:
+                if dst != core.me and (overheard or message.dst in (dst, EVERYONE)):
+                    self._sent.append((dst, frame))
+
+        return send
+
+    def _restarted(self, me, durable):
+        """Board `me` after a power cut, as `pack` returns it."""
+        core = self.cores[me]
+        unpack(core, _BLANK, durable)
+        return pack(core)
+
+    def _spend(self, spent, kind):
+        at = KINDS.index(kind)
+        return spent[:at] + (spent[at] + 1,) + spent[at + 1 :]
+
+    def _state(self, boards, me, packed, frames, sent, spent, past, before):
+        boards = boards[: me - 1] + ((packed, self._durable),) + boards[me:]
+        new = [frame for frame in sent if frame not in frames]
+        room = max(0, FRAMES_MAX - len(new))
+        frames = tuple(sorted(frames[max(0, len(frames) - room) :] + new))[:FRAMES_MAX]
+        if packed != before:
+            past = self._judge.step(boards, me, before, *past)
+        return boards, frames, spent, *past
+
+
+def _applied(index, entry, result):
+    pass
+
+
+def pack(core):
+    """The memory of a core between two steps, as a tuple."""
+    followers = tuple((who, _read(f, _OF_FOLLOWER)) for who, f in sorted(core.followers.items()))
+    evidence = _read(core.heard, _OF_HEARD), tuple(sorted(core.heard.acks.items()))
+    entries = tuple(core.log._entries)
+    return *_read(core, _OF_CORE), entries, tuple(core.granted), followers, evidence
+
+
+def _read(owner, names):
+    return tuple([getattr(owner, name) for name in names])
+
+
+def _write(owner, names, values):
+    for name, value in zip(names, values, strict=False):
+        setattr(owner, name, value)
+
+
+def unpack(core, packed, durable):
+    """Give `core` the state that `pack` returned, and this flash. No timer is due."""
+    _write(core, _OF_CORE, packed)
+    *_, entries, granted, followers, (evidence, acks) = packed
+    if packed is _BLANK:
+        core.term, core.vote, entries = durable
+    log = core.log
+    log._entries = list(entries)
+    log.last_index = len(entries)
+    log.saved()
+    core.applied_index = core.commit_index
+    core.unsaved = False
+    core.granted[:] = granted
+    core.followers.clear()
+    for who, values in followers:
+        follower = core.followers[who] = Follower(0)
+        _write(follower, _OF_FOLLOWER, values)
+    core.heard.forget()
+    _write(core.heard, _OF_HEARD, evidence)
+    core.heard.acks.update(acks)
+    core.turns.note_members(core)
+    core.configuration_index = 1 if entries else 0
+    core.append_seq = core.first_seq = 0
+    core.now_ms = 0
+    core.heard_leader_ms = core.promised_until_ms = core.no_vote_until_ms = -_LONG
+    core.election_at_ms = core.heartbeat_at_ms = core.transfer_until_ms = _LONG
+
+
+_NOTHING_HEARD = ((0, NOBODY, 0), ())
+_BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, (), (), (), _NOTHING_HEARD)
+_BLANK_BOARD = (_BLANK, (0, NOBODY, ()))
+
+
+def dump(state):
+    """A state as bytes. Equal states give equal bytes, as version 2 of marshal uses no
+    references."""
+    return marshal.dumps(state, 2)
+
+
+load = marshal.loads
+
+
+class _Judge(SafetyChecks):
+    """Checks one step of one core. The state contains the history before it."""
+
+    def __init__(self, cores):
+        super().__init__()
+        self._cores = cores
+        self._boards = ()
+
+    def step(self, boards, me, before, leaders, committed):
+        """Check board `me`, one of `boards`, after a step or a restart (then `before` is None).
+        Returns the new `leaders` and `committed`. Raises Broken."""
+        self._boards = boards
+        self.leaders = dict(leaders)
+        self.committed = [entry for entry, _ in committed]
+        self.committed_in = [term for _, term in committed]
+        self.entries = {}
+        for other in BOARDS:
+            if other != me:
+                self.entries.update(_numbered(boards[other - 1][0][6]))
+        seen = Seen()
+        if before is not None:
+            seen = Seen(before[0], before[2], before[4], before[6])
+        self.judge(me, self._cores[me], seen, boards[me - 1][1][0])
+        if len(self.leaders) > len(leaders):
+            leaders = tuple(sorted(self.leaders.items()))
+        if len(self.committed) > len(committed):
+            committed = tuple(zip(self.committed, self.committed_in, strict=True))
+        return leaders, committed
+
+    def broken(self, name, what, *facts):
+        raise Broken("%s: %s" % (name, what % facts))
+
+    def holders(self, index, term):
+        logs = [(identity(me, 1), self._boards[me - 1][1][2]) for me in BOARDS]
+        return [who for who, log in logs if len(log) >= index and log[index - 1][0] == term]
+
+    def others(self):
+        for me, (packed, durable) in enumerate(self._boards, 1):
+            if packed[2] == LEADER:
+                unpack(self._cores[me], packed, durable)
+                yield me, self._cores[me]
+
+
+@cache
+def _numbered(log):
+    """{(index, term): (entry, term of the entry before it)}"""
+    before = 0
+    found = {}
+    for index, entry in enumerate(log, 1):
+        found[index, entry[0]] = entry, before
+        before = entry[0]
+    return found
+
+
+def told(action, how):
+    """An action in words, with `how` the power was cut in it, if it was."""
+    text = " ".join(map(str, action))
+    if action[0] in ("deliver", "duplicate"):
+        dst, (kind, src, term, values, entries) = action[1]
+        said = dict(zip(_FIELDS[kind], values, strict=True)), entries
+        text = "%s %s %d -> %d, term %d, %s with %s" % (
+            (action[0], TYPE_NAMES[kind], src, dst, term, *said)
+        )
+    return text + (", power off " + how if how else "")

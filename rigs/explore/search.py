@@ -1,0 +1,126 @@
+"""Searches the model's states breadth first, on all cores of this PC.
+
+It remembers the first step that led to each state. So for a violation, it can show a shortest path.
+"""
+
+import sys
+import time
+from hashlib import blake2b
+from multiprocessing import Pool
+
+from rigs.explore.model import CRASH, PROPOSE, Broken, Model, dump, load, told
+
+_CHUNK = 500  # states that a process gets at a time
+BUDGET = {
+    "timeout": 2,
+    "propose": 2,
+    "crash": 1,
+    "duplicate": 1,
+    "beat": 1,
+    "lose_quorum": 1,
+}
+
+
+def explore(states=1_500_000, seconds=600, budget=BUDGET, say=None):
+    """Explore until `states` are known, `seconds` are over, or no state is left. Returns a dict for
+    JSON.
+
+    `depth`: all states that fewer actions can reach are known. `full_paths`: the number of states
+    after an election, two proposals and a restart. If `ok` is False, there is a `violation` with
+    its `path`."""
+    say = say or (lambda text: print(text, file=sys.stderr, flush=True))
+    began_s = time.perf_counter()
+    root = Model(budget).initial()
+    came_by = {_key(root): None}  # key -> (key of the state before, action's number, outcome's)
+    level = [root]
+    known = depth = full = transitions = 0
+    broken = None
+    over = False
+    with Pool(None, _begin, (budget,)) as pool:
+        while level and not over:
+            chunks = [level[at : at + _CHUNK] for at in range(0, len(level), _CHUNK)]
+            level = []
+            for expanded in pool.imap(_expand, chunks):
+                for raw, is_full, outcomes, failure in expanded:
+                    known += 1
+                    full += is_full
+                    key = _key(raw)
+                    if failure and not broken:
+                        broken = key, *failure
+                    for step, after in outcomes:
+                        transitions += 1
+                        after_key = _key(after)
+                        if after_key not in came_by:
+                            came_by[after_key] = key, *step
+                            level.append(after)
+                over = broken or known >= states or time.perf_counter() - began_s >= seconds
+                if over:
+                    break
+            else:
+                say("depth %d: %d states, %d transitions" % (depth, known, transitions))
+                depth += 1
+    took_s = time.perf_counter() - began_s
+    result = {
+        "ok": broken is None,
+        "states": known,
+        "depth": depth,
+        "complete": not over,
+        "full_paths": full,
+        "transitions": transitions,
+        "seconds": round(took_s, 1),
+        "states_per_second": round(known / took_s),
+        "budget": budget,
+    }
+    if broken is not None:
+        key, number, result["violation"] = broken
+        result["path"] = _path(Model(budget), came_by, key, number)
+    return result
+
+
+def _key(state):
+    return int.from_bytes(blake2b(state, digest_size=8).digest(), "little")
+
+
+def _begin(budget):
+    """Each process of the pool has its own model."""
+    global _model
+    _model = Model(budget)
+
+
+def _expand(states):
+    """For each state: (the state, whether it counts for `full_paths`, its next states as [((number
+    of the action, number of the outcome), state)], None or (number of the action, what is
+    broken))."""
+    found = []
+    for raw in states:
+        state = load(raw)
+        outcomes, failure = [], None
+        try:
+            _model.check_progress(state)
+        except (Broken, AssertionError) as error:
+            failure = None, str(error) or repr(error)
+        for number, action in enumerate(_model.actions(state)):
+            try:
+                for which, (_, after) in enumerate(_model.outcomes(state, action)):
+                    outcomes.append(((number, which), dump(after)))
+            except (Broken, AssertionError) as error:
+                failure = failure or (number, str(error) or repr(error))
+        is_full = bool(state[3]) and state[2][CRASH] >= 1 and state[2][PROPOSE] >= 2
+        found.append((raw, is_full, outcomes, failure))
+    return found
+
+
+def _path(model, came_by, key, last):
+    """The actions that lead to the state with this key, in words, and then the action `last`, if it
+    is not None."""
+    steps = []
+    while came_by[key] is not None:
+        key, *step = came_by[key]
+        steps.append(step)
+    state = load(model.initial())
+    path = []
+    for number, which in reversed(steps):
+        action = model.actions(state)[number]
+        how, state = model.outcomes(state, action)[which]
+        path.append(told(action, how))
+    return path if last is None else path + [told(model.actions(state)[last], "")]

@@ -1,0 +1,24 @@
+"""Run killers against one mutant: `python -m rigs.mutants KILLER...`.
+
+Standard input is JSON, {"raft/core.py": its mutated source}. For each killer, one line of JSON says
+whether it detected the bug, and what it saw.
+"""
+
+import contextlib
+import json
+import resource
+import sys
+
+from raftnow.tools.sim.mutants import MutatedSources
+
+_MEMORY = 2 << 30  # bytes; a mutant that needs more is detected by its MemoryError
+
+with contextlib.suppress(OSError, ValueError):  # not every system has this limit
+    resource.setrlimit(resource.RLIMIT_AS, (_MEMORY, _MEMORY))
+sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
+
+from rigs.mutants.killers import judged  # noqa: E402  imports the mutated modules
+
+for killer in sys.argv[1:]:
+    noticed, seen = judged(killer)
+    print(json.dumps({"killer": killer, "noticed": noticed, "seen": seen}), flush=True)

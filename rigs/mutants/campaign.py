@@ -1,0 +1,98 @@
+"""Runs the catalogue of mutants. All killers of a mutant must notice it, and none may complain
+about the real core."""
+
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import time
+from dataclasses import dataclass, field
+from multiprocessing.pool import ThreadPool
+
+from raftnow.tools.build import ROOT
+from raftnow.tools.demo import bugs
+from raftnow.tools.sim.mutants import CatalogueError, Mutant, read_catalogue
+
+CATALOGUES = (bugs.MUTANTS, pathlib.Path(__file__).with_name("catalogue.txt"))
+LIMIT_S = 300  # a mutant that takes longer hangs: it counts as noticed
+
+
+@dataclass
+class Trial:
+    """The result for one mutant (None: the real core). `noticed`: {killer: what it saw}. `hangs`:
+    it took too long."""
+
+    mutant: Mutant | None
+    noticed: dict[str, str] = field(default_factory=dict)
+    hangs: bool = False
+
+    @property
+    def killed(self):
+        """True if all killers have noticed the mutant."""
+        return self.hangs or all(killer in self.noticed for killer in self.mutant.killers)
+
+    def line(self):
+        """The result as text."""
+        mutant = self.mutant
+        told = [
+            "%s: %s" % (killer, self.noticed.get(killer, "DID NOT NOTICE"))
+            for killer in mutant.killers
+        ]
+        mark = "killed" if self.killed else "ALIVE "
+        text = "%s  %s (%s)\n            " % (mark, mutant.name, mutant.source)
+        return text + ("hangs" if self.hangs else "; ".join(told))
+
+
+def catalogue() -> list[Mutant]:
+    """Return all mutants. Raises CatalogueError."""
+    return [mutant for path in CATALOGUES for mutant in read_catalogue(path)]
+
+
+def mutants(only="", say=None):
+    """Run all mutants, or those with `only` in their name. Returns a dict for JSON: `ok` if every
+    mutant is killed, and no killer complains about the real core. Raises CatalogueError."""
+    say = say or (lambda text: print(text, file=sys.stderr, flush=True))
+    began_s = time.perf_counter()
+    chosen = [mutant for mutant in catalogue() if only in mutant.name]
+    killers = {killer for mutant in chosen for killer in mutant.killers}
+    # `make fuzz` runs many seeds with the real core: here they would take too long.
+    sound = _tried((None, sorted(one for one in killers if not one.startswith("seeds:"))))
+    for killer, seen in sound.noticed.items():
+        say("the real core: %s: %s" % (killer, seen))
+    work = [(mutant, mutant.killers) for mutant in chosen]
+    trials = []
+    with ThreadPool(os.cpu_count() or 1) as pool:
+        for trial in pool.imap(_tried, work):
+            trials.append(trial)
+            say(trial.line())
+    survivors = [trial.mutant.name for trial in trials if not trial.killed]
+    return {
+        "ok": not survivors and not sound.noticed,
+        "mutants": len(trials),
+        "killed": len(trials) - len(survivors),
+        "survivors": survivors,
+        "seconds": round(time.perf_counter() - began_s, 1),
+    }
+
+
+def _tried(work):
+    """The Trial of (mutant, killers), run in its own process."""
+    mutant, killers = work
+    trial = Trial(mutant)
+    texts = json.dumps(mutant.texts() if mutant else {}).encode()
+    command = [sys.executable, "-m", "rigs.mutants", *killers]
+    limit_s = LIMIT_S * (1 + len(killers) // 40)  # the real core is tried with all killers
+    try:
+        done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True, timeout=limit_s)
+    except subprocess.TimeoutExpired as late:
+        done = late
+        trial.hangs = True
+    output, errors = [(text or b"").decode() for text in (done.stdout, done.stderr)]
+    answers = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+    if len(answers) < len(killers) and not trial.hangs:
+        last = (errors.strip().splitlines() or ["it said nothing"])[-1]
+        name = mutant.name if mutant else "the real core"
+        raise CatalogueError("the judge of '%s' failed: %s" % (name, last))
+    trial.noticed = {a["killer"]: a["seen"] for a in answers if a["noticed"]}
+    return trial

@@ -1,0 +1,53 @@
+"""The three kinds of killers: scenarios, portable tests and fuzz runs."""
+
+import functools
+import importlib
+
+from raftnow.tools.sim import campaign
+from rigs import scenarios
+
+SEEDS = 120  # at most so many runs of the fuzzer are tried, until one breaks the property
+SEED_S = 15
+_BOARDS = (3, 5)
+
+
+def scenario(name):
+    """Play this scenario; return what is wrong, or None."""
+    scenario = scenarios.named(name)
+    if scenario.played() != scenario.text:
+        return "prints something else"
+    return None
+
+
+def portable(name):
+    """Run a test of tests/portable/, which raises if it fails."""
+    module, _, test = name.rpartition(".")
+    getattr(importlib.import_module("tests.portable." + module), test)()
+
+
+def seeds(name):
+    """Run the fuzzer until this property, or `any`, is broken; return the seed, or None."""
+    wanted = name.replace("_", " ")
+    for seed in range(1, SEEDS + 1):
+        broken = _broken_by(seed)
+        if broken is not None and wanted in (broken, "any"):
+            return "seed %d: %s" % (seed, broken)
+    return None
+
+
+@functools.cache
+def _broken_by(seed):
+    result = campaign.run(seed, _BOARDS[seed % 2], SEED_S)
+    return None if result["ok"] else result["violation"]["property"]
+
+
+def judged(killer):
+    """(noticed, what it saw)"""
+    kind, colon, name = killer.partition(":")
+    try_it = {"portable": portable, "seeds": seeds}[kind] if colon else scenario
+    try:
+        seen = try_it(name if colon else killer)
+    except Exception as error:
+        text = (str(error).splitlines() or [""])[0]
+        seen = "%s: %s" % (type(error).__name__, text[:160])
+    return seen is not None, seen

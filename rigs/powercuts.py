@@ -1,0 +1,385 @@
+"""Cuts the power at every operation of the journal's flash, and in the middle of it.
+
+A run records everything that a board writes to its journal. For each flash operation, `judge_run`
+makes the flash that a power cut before or during it would have left. A board must be able to
+restart on that, without losing anything that was synced. It then goes on, up to a next power cut.
+At the end of the run, the flash is damaged as no power cut can do it: the journal must notice that.
+"""
+
+import time
+from binascii import crc32
+from functools import partial
+from multiprocessing import Pool
+
+from raftnow.firmware.storage.journal import Journal, Recovered
+from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.raft.log import Log
+from raftnow.raft.message import COMMAND, NOOP, const
+from raftnow.raft.snapshot import Snapshot
+from raftnow.raft.wire import COMMAND_MAX
+from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_partly
+from raftnow.tools.sim.rng import Rng
+
+# The recorded events: (kind, number, bytes).
+_PROGRAM = const(1)
+_ERASE = const(2)
+_STATE = const(3)  # a new state: after a power cut, the board may find it or an earlier one
+_SYNCED = const(4)  # the newest state is synced: from now on, the board must find it
+_JUDGED = const(5)  # the power is cut only after this event: before it, the flash is filled
+NO_SNAPSHOT = Snapshot(0, 0, b"")
+_DAMAGES = const(6)  # at the end of a run, the flash is damaged in so many ways, one at a time
+_AGAIN = "make powercuts SEED=%d SEEDS=1"
+
+
+class DataLost(Exception):
+    """A board restarted without what it had synced, or could not restart."""
+
+
+class Ring:
+    """A flash chip `chip` with a journal."""
+
+    sectors = 8
+    past = 60  # at most so many actions fill the flash first
+    actions = 8  # the power is cut during these
+    again = 2  # further power cuts after the first one
+
+    def __init__(self, chip):
+        self.chip = chip
+
+    def open(self):
+        """The journal's store, with what is on the chip."""
+        from raftnow.firmware.storage.ringstore import RingStore
+
+        return RingStore(self.chip)
+
+    def damage(self, rng):
+        """Flip a bit or destroy a sector; returns what was done."""
+        chip = self.chip
+        used = [s for s in range(chip.sectors) if chip.image[s * SECTOR + 12] not in (0, 0xFF)]
+        sector = rng.pick(used or [0])
+        how = rng.below(6)
+        if how == 0:
+            chip.unreadable = {sector}
+            return "sector %d cannot be read" % sector
+        if how == 1:
+            what = rng.pick((0, 0x55, 0xFF))
+            chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([what]) * SECTOR
+            return "sector %d holds nothing but %d" % (sector, what)
+        used = SECTOR
+        while used > 32 and chip.image[sector * SECTOR + used - 1] == 0xFF:
+            used -= 1
+        at = sector * SECTOR + rng.below(used)
+        chip.image[at] ^= 1 << rng.below(8)
+        return "a bit of byte %d of sector %d flips" % (at % SECTOR, sector)
+
+
+def text_of(found):
+    """A short text for a `firmware.storage.journal.Recovered`; it differs if anything differs."""
+    crc = 0
+    for term, kind, data in found.entries:
+        crc = crc32(data, crc32(b"%d %d" % (term, kind), crc))
+    snapshot = found.snapshot or NO_SNAPSHOT
+    return "%s epoch %d term %d vote %d snapshot %d %d %08x entries %d %08x" % (
+        found.identity,
+        found.epoch,
+        found.term,
+        found.vote,
+        snapshot.index,
+        snapshot.term,
+        crc32(snapshot.image),
+        len(found.entries),
+        crc,
+    )
+
+
+class JournalUser:
+    """Uses a journal as a board's driver does, in random order. Calls `tell(kind, text)` for each
+    new state.
+
+    What it finds on `medium` must be one of `states`. Raises DataLost.
+    """
+
+    def __init__(self, medium, rng, tell, states):
+        self._rng = rng
+        self._tell = tell
+        self._journal = Journal(medium.open())
+        try:
+            self.known = self._journal.recover()
+        except JournalDamaged as error:
+            raise DataLost("damaged: %s" % error)
+        text = text_of(self.known)
+        if text not in states:
+            raise DataLost("%s, not %s" % (text, " or ".join(states)))
+        tell(_STATE, text)
+        tell(_SYNCED, "")
+
+    def _will_be_known(self):
+        self._tell(_STATE, text_of(self.known))
+
+    def boot(self):
+        """Write what a driver writes before it sends its first frame."""
+        known = self.known
+        if known.identity is None:
+            known.identity = (3, 2, 77)
+            self._will_be_known()
+            self._journal.identity(*known.identity)
+        known.epoch += 1
+        self._will_be_known()
+        self._journal.epoch(known.epoch)
+        self._sync()
+
+    def act(self):
+        """Do one random thing. Raises OSError if the flash is full or bad."""
+        rng = self._rng
+        entries = self.known.entries
+        how = rng.below(10)
+        if how < 3:
+            for _ in range(1 + rng.below(4)):
+                self._append()
+        elif how < 5:
+            self._vote()
+        elif how == 5:
+            self._vote()
+            self._append()
+        elif how == 6 and entries:
+            for _ in range(1 + rng.below(len(entries))):
+                entries.pop()
+            self._append()
+        elif how == 7:
+            self._take_snapshot()
+            return
+        else:
+            self._journal.store.tend()
+            return
+        self._sync()
+        if self._journal.is_crowded():
+            self._rewrite()
+
+    def _sync(self):
+        self._journal.sync()
+        self._tell(_SYNCED, "")
+
+    def _vote(self):
+        self.known.term += 1 + self._rng.below(3)
+        self.known.vote = self._rng.below(8)
+        self._will_be_known()
+        self._journal.hard_state(self.known.term, self.known.vote)
+
+    def _append(self):
+        known = self.known
+        size = self._rng.pick((0, 1, 20, 20, COMMAND_MAX))
+        entry = (known.term, COMMAND if size else NOOP, self._rng.bytes(1) * size)
+        known.entries.append(entry)
+        self._will_be_known()
+        base = known.snapshot.index if known.snapshot else 0
+        self._journal.entry(base + len(known.entries), entry)
+
+    def _take_snapshot(self):
+        """Replace some of the entries by a snapshot, if there are any."""
+        known, rng = self.known, self._rng
+        if known.entries:
+            index = known.snapshot.index if known.snapshot else 0
+            for _ in range(max(1, len(known.entries) - rng.below(4))):
+                term = known.entries.pop(0)[0]
+                index += 1
+            size = rng.pick((0, 100, 160, 700, 1500))
+            known.snapshot = Snapshot(index, term, rng.bytes(1) * size)
+            if rng.below(3):
+                self._will_be_known()
+                for _ in range(1 + rng.one_in(4)):  # a driver may write it twice
+                    self._journal.snapshot(known.snapshot)
+                self._sync()
+                return
+        known.term += rng.below(2)
+        self._rewrite()
+
+    def _rewrite(self):
+        known = self.known
+        snapshot = known.snapshot or NO_SNAPSHOT
+        log = Log()
+        log.restart(snapshot.index, snapshot.term)
+        for entry in known.entries:
+            log.append(entry)
+        self._will_be_known()
+        self._journal.rewrite(known.term, known.vote, snapshot, log)
+        self._tell(_SYNCED, "")
+
+
+def use_journal(medium, rng, tell, states, actions):
+    """Switch a board on, and let it do so many `actions`. It restarts now and then, and when its
+    flash fails."""
+    while actions > 0:
+        member = JournalUser(medium, rng, tell, states)
+        try:
+            member.boot()
+            while actions > 0:
+                actions -= 1
+                member.act()
+                if rng.one_in(12):
+                    break
+        except OSError:
+            actions -= 1
+        # The last write may or may not be complete: the restart shows it.
+        states = tell.states
+
+
+class EventRecorder:
+    """Records `events`: it is the `log` of a chip, and the `tell` of a JournalUser."""
+
+    def __init__(self):
+        self.events = []
+        self.states = []
+
+    def append(self, operation):
+        at, data = operation
+        self.events.append((_ERASE if data is None else _PROGRAM, at, data or b""))
+
+    def __call__(self, kind, text):
+        follow(self.states, kind, text)
+        self.events.append((kind, 0, text))
+
+
+def follow(states, kind, text):
+    """Update `states`, the states that a board may find after a power cut."""
+    if kind == _STATE:
+        states.append(text)
+    elif kind == _SYNCED:
+        del states[:-1]
+
+
+def record_run(make, seed):
+    """Let a board use its journal, as `seed` says. Returns (bad sectors, events)."""
+    rng = Rng(seed)
+    bad = set([s for s in range(make.sectors) if rng.one_in(40)][:2])
+    recorder = EventRecorder()
+    chip = MemoryFlash(make.sectors)
+    chip.log = recorder
+    chip.bad = bad
+    medium = make(chip)
+    recorder(_STATE, text_of(Recovered()))
+    use_journal(medium, rng, recorder, recorder.states, rng.below(make.past))
+    recorder(_JUDGED, "")
+    use_journal(medium, rng, recorder, recorder.states, make.actions)
+    return bad, recorder.events
+
+
+class Judge:
+    """Cuts the power again and again in a recorded run."""
+
+    def __init__(self, make, seed, bad):
+        self._make = make
+        self._bad = bad
+        self._rng = Rng(seed)
+        self._image = bytearray(ERASED * make.sectors)  # the flash after the events so far
+        self._states = []
+        self._trial = bytearray(len(self._image))
+        self._base = bytearray(len(self._image))
+        self._counts = False
+        self.operations = 0
+        self.cuts = 0
+
+    def hear(self, kind, number, data):
+        """The next event. Raises DataLost."""
+        if kind == _JUDGED:
+            self._counts = True
+        elif kind == _STATE or kind == _SYNCED:
+            follow(self._states, kind, data)
+        else:
+            operation = (number, None if kind == _ERASE else data)
+            if self._counts:
+                self.operations += 1
+                self._trial[:] = self._image
+                self._restart(self._states, {}, 0)
+                self._trial[:] = self._image
+                weak = {}
+                do_partly(self._trial, operation, self._rng, weak)
+                self._restart(self._states, weak, self._make.again)
+            do(self._image, operation)
+
+    def end(self):
+        """After the run: the journal must notice damage, and a new board must be able to start on
+        this flash. Raises DataLost."""
+        # If the journal had only one sector, it may look empty: the board's mark in NVS shows that
+        # it is not new.
+        good = (self._states[-1], text_of(Recovered()))
+        for _ in range(_DAMAGES):
+            self._trial[:] = self._image
+            medium = self._make(MemoryFlash(image=self._trial))
+            what = medium.damage(self._rng)
+            journal = Journal(medium.open())
+            try:
+                text = text_of(journal.recover())
+                if text not in good:
+                    raise DataLost("%s: %s, not %s" % (what, text, good[0]))
+            except JournalDamaged:
+                journal.reset(3, 9, 77)
+                journal = Journal(medium.open())
+                if journal.recover().identity != (3, 9, 77):
+                    raise DataLost("%s, and then no new board can start on this flash" % what)
+
+    def _restart(self, states, weak, again):
+        """Switch on a board with the flash `_trial`, let it go on, and cut its power `again` more
+        times."""
+        self.cuts += 1
+        rng = self._rng
+        self._base[:] = self._trial
+        before = dict(weak)
+        chip = MemoryFlash(rng=rng, image=self._trial)
+        chip.bad = self._bad
+        chip.weak = weak
+        recorder = EventRecorder()
+        chip.log = recorder
+        medium = self._make(chip)
+        if not again:
+            JournalUser(medium, rng, recorder, states)
+            return
+        use_journal(medium, rng, recorder, states, 1 + rng.below(3))
+        ends = rng.below(sum(kind in (_PROGRAM, _ERASE) for kind, _, _ in recorder.events) + 1)
+        self._trial[:] = self._base
+        states = list(states)
+        for kind, number, data in recorder.events:
+            if kind in (_PROGRAM, _ERASE):
+                operation = (number, None if kind == _ERASE else data)
+                if not ends:
+                    do_partly(self._trial, operation, rng, before)
+                    break
+                ends -= 1
+                do(self._trial, operation, before)
+            else:
+                follow(states, kind, data)
+        self._restart(states, before, again - 1)
+
+
+def judge_run(make, seed):
+    """Cut the power everywhere in the run of `seed`. Returns (flash operations, power cuts, what
+    was lost or None)."""
+    bad, events = record_run(make, seed)
+    judge = Judge(make, seed, bad)
+    lost = None
+    try:
+        for event in events:
+            judge.hear(*event)
+        judge.end()
+    except DataLost as error:
+        lost = str(error)
+    except Exception as error:
+        lost = repr(error)
+    return judge.operations, judge.cuts, lost
+
+
+def run(seeds, first=1, tell=print):
+    """Judge `seeds` runs, from seed `first` on, on all cores of this PC. Returns a dict for JSON.
+    Under `ring`, `lost` counts the boards that lost something that was synced; `false` counts
+    journals that reported damage after a mere power cut."""
+    began = time.monotonic()
+    counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
+    with Pool() as pool:
+        runs = pool.imap(partial(judge_run, Ring), range(first, first + seeds))
+        for seed, (operations, cuts, text) in enumerate(runs, first):
+            counts["operations"] += operations
+            counts["cuts"] += cuts
+            if text:
+                counts["false" if text.startswith("damaged") else "lost"] += 1
+                tell("seed %d: %s\n    %s" % (seed, text, _AGAIN % seed))
+    counts["seconds"] = round(time.monotonic() - began, 1)
+    return {"ok": not counts["lost"] + counts["false"], "ring": counts}

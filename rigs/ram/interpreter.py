@@ -1,0 +1,255 @@
+"""Runs MicroPython from an official image for the ESP32-C3, without a chip.
+
+An emulated processor runs the machine code of the image: so the interpreter, the garbage collector
+and all objects are as on a board. Python functions replace the chip's ROM, clock, random numbers,
+SHA-256 and AES. If a program needs Wi-Fi, pins or flash, it must bring fakes.
+
+    with OfficialInterpreter(with_firmware({"my_test.py": source})) as python:
+        print(python.run("my_test"))
+"""
+
+import functools
+import hashlib
+import itertools
+import random
+import struct
+import threading
+from collections.abc import Callable
+
+import unicorn
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from unicorn import riscv_const as riscv
+
+from raftnow.tools import build
+from raftnow.tools.boards import ImageError, images
+from raftnow.tools.boards.application import Application
+from raftnow.tools.boards.freeze import freeze
+from rigs.ram import functions
+from rigs.ram.rom import ARITHMETIC, LIBRARY, PATHS, SPEED, TYPES
+
+# Addresses that the image does not use.
+_TASK = 0  # FreeRTOS has not started a task, and uses address 0 for the data of the running one.
+_STACK, _STACK_SIZE = 0x10010000, 0x4000
+_STACK_RESERVE = 0x400  # for MicroPython's own functions
+_PATH = 0x10010000
+_HEAP = 0x10011000
+_RETURN = 0x40080000  # Functions that we call return to this address.
+_PERIPHERALS = 0x60000000  # This is ordinary memory here.
+_BLOCK = 0x100000  # Memory is mapped in blocks of this size.
+_CODE = 0x40000000  # Code is only after this address. Before it, writing to memory is much faster.
+
+_READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
+
+_LOOK_US = 10  # this time passes when a program reads the clock
+_TICK_US = 10_000  # of FreeRTOS
+
+_RET = b"\x82\x80"
+_JUMP = 0x6F  # forwards; the upper 20 bits tell how far, if it is a multiple of 4 KB
+
+
+class ProgramError(Exception):
+    """A program has failed. The text is its output, then the traceback, or why MicroPython has
+    stopped."""
+
+
+class OfficialInterpreter:
+    """MicroPython from an official `application` for the ESP32-C3, which may have our frozen
+    modules. Raises ImageError if we do not know it.
+
+    A program does the same each time: its random numbers are always the same, and its clock, which
+    starts at `clock_ms`, goes on only when the program waits or reads it.
+    """
+
+    def __init__(self, application: bytes, heap_bytes: int = 160 * 1024, clock_ms: int = 0) -> None:
+        if functions.RELEASE not in application:
+            raise ImageError("this is not MicroPython %s" % functions.RELEASE.decode())
+        self._cpu = unicorn.Uc(unicorn.UC_ARCH_RISCV, unicorn.UC_MODE_RISCV32)
+        self._cpu.ctl_set_tlb_mode(unicorn.UC_TLB_VIRTUAL)
+        self._cpu.hook_add(unicorn.UC_HOOK_TLB_FILL, _on_new_page)
+        self._blocks: set[int] = set()
+        self._printed = bytearray()
+        self._clock_us = 1000 * clock_ms
+        self._hashes: dict[int, hashlib._Hash] = {}
+        for address, data in Application(application).segments.items():
+            self._write(address, data)
+        for address, size in ((_TASK, 1), (_HEAP, heap_bytes), (_PERIPHERALS, 1)):
+            self._map(address, size)
+        self._stand_in()
+        self._start(heap_bytes)
+
+    def __enter__(self) -> "OfficialInterpreter":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        del self._cpu
+
+    def run(self, module: str, limit_s: float = 60) -> str:
+        """Run a frozen module as the main program; returns its output. The heap stays as it is, so
+        the next program finds the imported modules. Raises ProgramError."""
+        self._write(_PATH, module.replace(".", "/").encode() + b".py\0")
+        self._printed.clear()
+        if not self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s):
+            raise ProgramError(self._text())
+        return self._text()
+
+    def put(self, at: int, data: bytes) -> None:
+        """Write data outside the heap. `at`: 0x20000000 to 0x3BFFFFFF. Programs read it with
+        `uctypes.bytearray_at`."""
+        self._write(at, data)
+
+    def _text(self) -> str:
+        return self._printed.decode(errors="replace")
+
+    def _start(self, heap_bytes: int) -> None:
+        """Do what MicroPython's firmware does before it runs a program."""
+        self._cpu.reg_write(riscv.UC_RISCV_REG_GP, functions.GLOBAL_POINTER)
+        self._call(functions.START_THREADS, _STACK - _STACK_SIZE, _STACK_SIZE // 4)
+        thread = self._call(functions.THIS_THREAD)
+        self._write(thread, struct.pack("<2I", _STACK, _STACK_SIZE - _STACK_RESERVE))
+        self._call(functions.START_HEAP, _HEAP, _HEAP + heap_bytes)
+        self._call(functions.START_PYTHON)
+
+    def _call(self, function: int, *arguments: int, limit_s: float = 60) -> int:
+        """Call a function of the image, and return its answer."""
+        cpu = self._cpu
+        for register, argument in enumerate(arguments, riscv.UC_RISCV_REG_A0):
+            cpu.reg_write(register, argument)
+        cpu.reg_write(riscv.UC_RISCV_REG_SP, _STACK)
+        cpu.reg_write(riscv.UC_RISCV_REG_RA, _RETURN)
+        limit = threading.Timer(limit_s, cpu.emu_stop)
+        limit.start()
+        why = "it took more than %g s" % limit_s
+        try:
+            cpu.emu_start(function, _RETURN)
+        except unicorn.UcError:
+            why = "it needs something that only a chip has"
+        finally:
+            limit.cancel()
+        at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
+        if at != _RETURN:
+            raise ProgramError("%sMicroPython stopped at 0x%08x: %s" % (self._text(), at, why))
+        return cpu.reg_read(riscv.UC_RISCV_REG_A0)
+
+    def _map(self, address: int, size: int) -> None:
+        """Map memory at this address."""
+        blocks = set(range(address // _BLOCK, (address + size - 1) // _BLOCK + 1))
+        for block in blocks - self._blocks:
+            self._cpu.mem_map(block * _BLOCK, _BLOCK)
+        self._blocks |= blocks
+
+    def _write(self, address: int, data: bytes) -> None:
+        self._map(address, len(data))
+        self._cpu.mem_write(address, bytes(data))
+
+    def _stand_in(self) -> None:
+        """Replace the functions that need the chip."""
+        for number, (at, code) in enumerate(LIBRARY.items(), 1):
+            distance = number << 12  # In the ROM's table, there is room for a jump.
+            self._write(at, struct.pack("<I", distance | _JUMP))
+            self._write(at + distance, bytes.fromhex(code))
+        for at, (form, function) in ARITHMETIC.items():
+            self._replace(at, form, function)
+        for at, is_in in PATHS.items():
+            self._replace(at, "II>I", functools.partial(self._span, is_in))
+        randomness = random.Random(0)
+        self._replace(SPEED, ">I", lambda: 160)
+        self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
+        self._replace(functions.PRINT, "II>I", self._print)
+        self._replace(functions.CLOCK, ">Q", lambda: self._pass(_LOOK_US))
+        self._replace(functions.SLEEP, "I>I", lambda time_ms: self._pass(1000 * time_ms))
+        self._replace(functions.WAIT, "8xI>I", lambda ticks: self._pass(_TICK_US * ticks))
+        self._replace(functions.HASH_START, "I>I", self._start_hash)
+        self._replace(functions.HASH_UPDATE, "III>I", self._update_hash)
+        self._replace(functions.HASH_FINISH, "II>I", self._finish_hash)
+        self._replace(functions.CIPHER_START, "I>I", lambda context: 0)
+        self._replace(functions.CIPHER_BLOCKS, "IIII>I", self._cipher_block)
+        self._replace(functions.CIPHER_CHAIN, "IIIIII>I", self._cipher_chain)
+
+    def _replace(self, address: int, form: str, function: Callable) -> None:
+        """Replace the function at an address by a Python function. `form`: its arguments and
+        answer, as in the module struct."""
+        arguments, answer = form.split(">")
+        arguments = struct.Struct("<" + arguments)
+        registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
+
+        def on_call(cpu, *_):
+            words = struct.pack("<%dI" % len(registers), *map(cpu.reg_read, registers))
+            data = bytes(TYPES[answer](function(*arguments.unpack(words))))
+            for register, (word,) in enumerate(
+                struct.iter_unpack("<I", data), riscv.UC_RISCV_REG_A0
+            ):
+                cpu.reg_write(register, word)
+
+        self._write(address, _RET)
+        self._cpu.hook_add(unicorn.UC_HOOK_CODE, on_call, begin=address, end=address)
+
+    def _span(self, is_in: bool, text: int, characters: int) -> int:
+        """The number of bytes at the start of a text that are all in `characters`, or all not."""
+        wanted = self._string(characters)
+        spanned = itertools.takewhile(lambda byte: (byte in wanted) == is_in, self._string(text))
+        return sum(1 for _ in spanned)
+
+    def _string(self, at: int) -> bytes:
+        """The bytes from this address up to the next zero."""
+        end = at
+        while self._cpu.mem_read(end, 1) != b"\0":
+            end += 1
+        return bytes(self._cpu.mem_read(at, end - at))
+
+    def _print(self, text: int, size: int) -> int:
+        self._printed += self._cpu.mem_read(text, size)
+        return size
+
+    def _pass(self, time_us: int) -> int:
+        self._clock_us += time_us
+        return self._clock_us
+
+    def _start_hash(self, context: int) -> int:
+        self._hashes[context] = hashlib.sha256()
+        return 0
+
+    def _update_hash(self, context: int, data: int, size: int) -> int:
+        self._hashes[context].update(self._cpu.mem_read(data, size))
+        return 0
+
+    def _finish_hash(self, context: int, digest: int) -> int:
+        self._write(digest, self._hashes.pop(context).digest())
+        return 0
+
+    def _cipher_block(self, context: int, encrypts: int, data: int, out: int) -> int:
+        self._write(out, self._ciphered(context, encrypts, modes.ECB(), data, 16))
+        return 0
+
+    def _cipher_chain(
+        self, context: int, encrypts: int, size: int, last: int, data: int, out: int
+    ) -> int:
+        before = bytes(self._cpu.mem_read(last, 16))
+        encrypted = bytes(self._cpu.mem_read(data, size))
+        result = self._ciphered(context, encrypts, modes.CBC(before), data, size)
+        self._write(last, (result if encrypts else encrypted)[-16:])
+        self._write(out, result)
+        return 0
+
+    def _ciphered(self, context: int, encrypts: int, mode, data: int, size: int) -> bytes:
+        """Encrypt or decrypt with AES. A context begins with the size of its key, a flag, and the
+        key."""
+        key = self._cpu.mem_read(context + 2, *self._cpu.mem_read(context, 1))
+        cipher = Cipher(algorithms.AES(bytes(key)), mode)
+        there = cipher.encryptor() if encrypts else cipher.decryptor()
+        return there.update(bytes(self._cpu.mem_read(data, size)))
+
+
+def with_firmware(sources: dict[str, bytes]) -> bytes:
+    """The official application for the ESP32-C3, with our firmware and with more modules, {name:
+    source}."""
+    more = {name: build.compiled(name, source) for name, source in sources.items()}
+    official = images.get(images.KINDS["ESP32-C3"]).application[1]
+    return freeze(official, build.modules() | more)
+
+
+def _on_new_page(cpu, address: int, access: int, page, _) -> bool:
+    """The processor calls this when it first uses a page of memory, to ask what is allowed
+    there."""
+    page.paddr = address
+    page.perms = unicorn.UC_PROT_ALL if address >= _CODE else _READ_WRITE
+    return True

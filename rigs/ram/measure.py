@@ -1,0 +1,228 @@
+"""Measures how much of a board's heap raftnow needs: `make ram`.
+
+A cluster of five runs in the simulator, which records all inputs of the leader and of a follower.
+Both then run again in the official MicroPython with the same inputs. The heap is measured before
+and after every turn of the loop."""
+
+import functools
+import json
+import operator
+import pathlib
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.raft.database import set_command
+from raftnow.raft.proposals import CAPACITY
+from raftnow.raft.sessions import SESSIONS_MAX
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.memory_flash import ERASED, MemoryFlash
+from raftnow.tools.sim.timing import SECTORS
+from raftnow.tools.sim.world import World
+from rigs.ram.interpreter import OfficialInterpreter, with_firmware
+from rigs.ram.trace import Trace
+
+CODE = pathlib.Path(__file__).with_name("replay.py")
+SERVING = pathlib.Path(__file__).with_name("serving.py")
+FLASH = ROOT / "tools" / "sim" / "memory_flash.py"  # replay.py imports it
+MEMORY_AT = 0x20000000  # as in replay.py
+BOARDS = 5
+_APART_MS = 200  # between two writes
+_SEED = 8
+_LIMIT_MS = 60_000
+_LIMIT_S = 600  # for a trace, on a busy PC
+
+# The most bytes that are allowed. 64 bytes of garbage are two tuples with ESP-NOW's counters.
+LIMITS = {"basic_heap_bytes": 54_000, "full_heap_bytes": 65_000, "idle_alloc_bytes": 64}
+LIMITS |= {"gateway_bytes": 3000, "serving_bytes": 8000}
+
+_APP = """\
+async def main(cluster):
+    cluster.on_change(lambda place, value: None)
+"""
+
+
+class Profile(NamedTuple):
+    """`command(n)`: the bytes of the nth write. `app`: a program on the boards. `is_crowded`: the
+    log and all sessions are full."""
+
+    command: Callable[[int], bytes]
+    app: str = ""
+    is_crowded: bool = False
+
+
+def _text_command(n):
+    return set_command("sensor %d" % (n % 50), "a value of %d bytes or so" % n)
+
+
+_FULL = Profile(_text_command, _APP)
+PROFILES = {
+    "basic": Profile(lambda n: set_command(n % 5, n)),
+    "full": _FULL,
+    "crowded": _FULL._replace(is_crowded=True),
+}
+
+
+def measure(say: Callable[[str], None] = print) -> dict:
+    """Returns a dict for JSON: bytes by name, and `above_goal`, {name: bytes above the limit}; `ok`
+    if that is empty. Raises rigs.ram.interpreter.ProgramError."""
+    boards = {}
+    for name, profile in PROFILES.items():
+        simulation = Simulation(profile)
+        boards[name] = [Replayed(simulation, me, trace) for me, trace in simulation.traces.items()]
+        for board, whose in zip(boards[name], ("leader", "follower"), strict=True):
+            say("%s, %s: %s" % (name, whose, board))
+    basic, full = boards["basic"], boards["full"]
+    modules = basic[0].modules | full[0].modules
+    for name, size in sorted(modules.items(), key=lambda item: -item[1]):
+        say("%7d  %s%s" % (size, name, "" if name in basic[0].modules else "  (full only)"))
+    result = {
+        "basic_heap_bytes": max(board.heap for board in basic),
+        "full_heap_bytes": max(board.heap for board in full),
+        "crowded_heap_bytes": max(board.heap for board in boards["crowded"]),
+        "data_bytes": max(board.heap - board.code for board in basic),
+        "full_data_bytes": max(board.heap - board.code for board in full),
+        "peak_bytes": max(board.peak for board in basic + full),
+        "idle_alloc_bytes": max(board.idle for board in basic),
+        "idle_tag_bytes": max(board.tags for board in basic),
+        "write_alloc_bytes": max(board.write for board in basic),
+        "code_bytes": basic[0].code,
+        "full_code_bytes": full[0].code,
+        **serving(),
+    }
+    above = {name: result[name] - most for name, most in LIMITS.items() if result[name] > most}
+    return {"ok": not above, **result, "above_goal": above}
+
+
+def serving() -> dict:
+    """Bytes for the connection to a home's broker, on each board and on the connected one."""
+    with OfficialInterpreter(with_firmware({SERVING.name: SERVING.read_bytes()})) as chip:
+        return json.loads(chip.run(SERVING.stem))
+
+
+class Simulation:
+    """Runs the simulated cluster: `idle_ms` without a write, then `writes`. Unless it `is_short`,
+    the log becomes full, and a snapshot is sent. `traces`: of the leader and a follower, by id."""
+
+    def __init__(self, profile, idle_ms=5000, writes=20, is_short=False):
+        self.profile = profile
+        self.idle_ms = idle_ms
+        self.writes = writes
+        self._written = 0
+        self.world = world = World(_SEED, BOARDS)
+        self._traces = {me: Trace(board) for me, board in world.boards.items()}
+        self._wait(lambda: world.leader() and world.checks.all_equal())
+        leader = world.leader()
+        follower = next(me for me in world.boards if me != leader)
+        self.traces = {me: self._traces[me] for me in (leader, follower)}
+        self._write(follower)  # this opens its session
+        world.run(2000)  # until boards have made the key for messages on other channels
+        self._phase("idle")
+        world.run(idle_ms)
+        self._phase("writes")
+        for _ in range(writes):
+            self._write(follower)
+            world.run(_APART_MS)
+        if is_short:
+            return
+        if profile.is_crowded:
+            self._crowd()
+        self._phase("window")
+        settings = world.boards[leader].config.settings
+        for _ in range(settings.window):
+            self._write(leader)
+        self._wait(world.checks.all_equal)
+        self._phase("snapshot")
+        others = [me for me in world.boards if me != follower]
+        world.partition([[follower], others])
+        for _ in range(2 * (settings.snapshot_entries + settings.keep_entries)):
+            self._write(leader)
+            world.run(20)
+        world.heal()
+        self._wait(world.checks.all_equal)
+        assert world.leader() == leader
+
+    def _crowd(self):
+        """Open all sessions, and let all boards write as much as they can at once."""
+        self._phase("crowd")
+        world = self.world
+        for _ in range(SESSIONS_MAX):
+            world.client(500)
+        self._wait(lambda: all(len(b.raft.sessions.ids()) == SESSIONS_MAX for b in world.alive()))
+        world.repair()
+        for _ in range(CAPACITY):
+            for me in world.boards:
+                self._write(me)
+        self._wait(world.checks.all_equal)
+
+    def _write(self, me):
+        self._written += 1
+        self.world.propose(me, self.profile.command(self._written))
+
+    def _phase(self, name):
+        for trace in self._traces.values():
+            trace.phase(name)
+
+    def _wait(self, predicate):
+        assert self.world.run_until_true(predicate, _LIMIT_MS), "the boards took too long"
+
+
+class Replayed:
+    """Runs board `me` of a `simulation` again in the official MicroPython, with its `trace`.
+    Results, in bytes: `modules` ({name: bytes}) and `code`, their sum; `heap`: the most that is in
+    use between two turns; `peak`: the same with the garbage of a turn; `idle` and `tags`: garbage
+    for each heartbeat, without its signature and for it; `write`: garbage for each write at this
+    board. Raises ProgramError."""
+
+    def __init__(self, simulation, me, trace):
+        board = simulation.world.boards[me]
+        files = {"config.json": json.dumps(simulation.world.config_of(me))}
+        if simulation.profile.app:
+            files["app.py"] = simulation.profile.app
+        lines = [{"mac": board.mac.hex(), "files": files}, *trace.lines]
+        with OfficialInterpreter(_application()) as chip:
+            trace = "\n".join(map(json.dumps, lines)) + "\n\0"
+            flash = MemoryFlash(SECTORS)
+            board.give_birth(RingStore(flash))
+            chip.put(MEMORY_AT, flash.image + ERASED * SECTORS + trace.encode())
+            told = [
+                line for line in chip.run("replay", _LIMIT_S).splitlines() if line.startswith("{")
+            ]
+        fakes, *lines, end = map(json.loads, told)
+        state = [board.raft.term, board.raft.commit_index, board.raft.applied_index]
+        assert end["state"] == state, "the board did something else than in the simulator"
+        self.modules = {line["module"]: line["size"] for line in lines if "module" in line}
+        self.code = sum(self.modules.values())
+        turns = [line for line in lines if "used" in line]
+        self.heap = max(turn["used"] for turn in turns) - fakes["fakes"]
+        self.peak = max(turn["used"] + turn["left"] for turn in turns) - fakes["fakes"]
+        beats = simulation.idle_ms // board.config.settings.heartbeat_ms
+        left, tags = _left(turns, "idle", end["crypto"])
+        self.idle = round(left / beats) + end["spin"]
+        self.tags = round(tags / beats)
+        left, tags = _left(turns, "writes", end["crypto"])
+        quiet = _APART_MS // board.config.settings.heartbeat_ms * (self.idle + self.tags)
+        self.write = round((left + tags) / simulation.writes) - quiet
+
+    def __str__(self):
+        return "heap %d, peak %d, code %d, idle %d + %d, write %d bytes" % (
+            (self.heap, self.peak, self.code, self.idle, self.tags, self.write)
+        )
+
+
+@functools.cache
+def _application():
+    """MicroPython with the firmware and replay.py."""
+    return with_firmware({path.name: path.read_bytes() for path in (CODE, FLASH)})
+
+
+def _left(turns, phase, crypto):
+    """Bytes that the turns of a phase have left behind: (what is the node's own, what opening and
+    sealing frames took, which is `crypto` for one of each)."""
+    now, left, tags = None, 0, 0
+    for turn in turns:
+        now = turn["phase"] or now
+        if now == phase:
+            left += turn["left"]
+            tags += sum(map(operator.mul, crypto, turn["frames"]))
+    return left - tags, tags

@@ -1,0 +1,315 @@
+"""Runs in the official MicroPython: the real firmware with fake hardware. It gets the inputs of a
+trace (trace.py), measures the heap before and after every turn, and prints lines of JSON."""
+
+import asyncio  # noqa: F401  before the fake `time`
+import builtins
+import gc
+import json
+import os
+import sys
+import time
+from binascii import unhexlify
+
+import uctypes
+from memory_flash import SECTOR, MemoryFlash  # of tools/sim
+
+MEMORY_AT = 0x20000000  # memory outside the heap: for journal, file system and trace
+SECTORS = 64  # flash sectors, for the journal and again for the file system
+_FRAME = 250
+_WAITING = 40  # at most so many frames arrive between two turns
+_SPINS = 200
+_READY = 8  # sectors that should be erased before they are needed
+
+
+class _Fake:
+    """A fake module, class or object. If it is called like a class, it returns itself."""
+
+    def __init__(self, module=None, **attributes):
+        for name in dir(module) if module else ():
+            setattr(self, name, getattr(module, name))
+        for name, value in attributes.items():
+            setattr(self, name, value)
+
+    def __call__(self, *arguments, **values):
+        return self
+
+
+class _Chip:
+    """The state of the hardware. It is allocated before the heap is measured."""
+
+    def __init__(self):
+        self.ticks_ms = 0
+        self.draws = []
+        self.frames = [bytearray(_FRAME) for _ in range(_WAITING)]
+        self.lengths = [0] * _WAITING
+        self.first = self.count = 0
+        self.heard = self.sent_ever = 0
+        self.sent = 0  # frames that were sent in this turn
+        self.spent = 0  # bytes of garbage that the fakes have made in this turn
+
+
+chip = _Chip()
+
+
+def _apart(function):
+    """`function` of a fake. Its garbage is counted separately, in chip.spent."""
+
+    def call(*arguments):
+        before = gc.mem_alloc()
+        answer = function(*arguments)
+        chip.spent += gc.mem_alloc() - before
+        return answer
+
+    return call
+
+
+def partition(at):
+    """A flash in the memory outside the heap, from `at` on."""
+    return MemoryFlash(image=uctypes.bytearray_at(MEMORY_AT + at, SECTOR * SECTORS))
+
+
+class ESPNow:
+    """Receives the frames of the trace. Its receive buffer is as big as the real one."""
+
+    peers_table = {}
+
+    def active(self, on):
+        self._buffer = bytearray(self._rxbuf) if on else None
+
+    def config(self, rxbuf=None, rate=None):
+        self._rxbuf = rxbuf or self._rxbuf
+
+    def add_peer(self, mac):
+        pass
+
+    def recvinto(self, slot, timeout_ms):
+        if not chip.count:
+            return 0
+        length = chip.lengths[chip.first]
+        slot[1][:] = chip.frames[chip.first]
+        slot[2] = -60
+        chip.first += 1
+        chip.count -= 1
+        chip.heard += 1
+        return length
+
+    def any(self):
+        return chip.count > 0
+
+    def send(self, mac, frame, sync):
+        chip.sent += 1
+        chip.sent_ever += 1
+
+    def stats(self):
+        return (chip.sent_ever, chip.sent_ever, 0, chip.heard + chip.count, 0)
+
+
+class NVS:
+    numbers = {}
+
+    def __init__(self, namespace):
+        pass
+
+    def get_i32(self, name):
+        if name not in self.numbers:
+            raise OSError(-4354)
+        return self.numbers[name]
+
+    def set_i32(self, name, value):
+        self.numbers[name] = value
+
+    def commit(self):
+        pass
+
+
+class Trace:
+    """Reads the lines that trace.py has written."""
+
+    def __init__(self):
+        self._memory = uctypes.bytearray_at(MEMORY_AT + 2 * SECTOR * SECTORS, 1 << 24)
+        self._at = 0
+
+    def next(self):
+        """The next line; None at the end."""
+        if not self._memory[self._at]:
+            return None
+        end = self._memory.find(b"\n", self._at)
+        line = json.loads(self._memory[self._at : end])
+        self._at = end + 1
+        return line
+
+
+def _restart():
+    raise RuntimeError("the firmware has restarted its board")
+
+
+def _nothing(*arguments, **values):
+    pass
+
+
+def _next_draw(n):
+    return chip.draws.pop(0)
+
+
+def put_fakes():
+    """Put the fakes into sys.modules, where the firmware finds them."""
+    journal = partition(0)
+    for name in ("readblocks", "writeblocks", "ioctl"):
+        setattr(journal, name, _apart(getattr(journal, name)))
+    found = [journal]
+    wlan = _Fake(PM_NONE=0, active=_nothing, disconnect=_nothing, isconnected=_nothing)
+    wlan.config = lambda *names, **values: mac if names else None
+    fakes = {
+        "machine": _Fake(
+            reset_cause=lambda: 1,
+            reset=_restart,
+            WDT=_Fake(feed=lambda: None),
+            RTC=_Fake(memory=lambda *data: b""),
+            Timer=_Fake(PERIODIC=1, init=_nothing, deinit=_nothing),
+            Pin=None,
+        ),
+        "esp32": _Fake(
+            Partition=_Fake(TYPE_DATA=1, find=lambda kind, label: found),
+            NVS=NVS,
+            HEAP_DATA=4,
+            idf_heap_info=lambda kind: [(0, 0, 0, 0)],  # this heap takes nobody's memory
+        ),
+        "network": _Fake(WLAN=wlan, STA_IF=0, AP_IF=1),
+        "espnow": _Fake(
+            ESPNow=ESPNow, MAX_DATA_LEN=_FRAME, RATE_1M=0, RATE_6M=11, RATE_LORA_250K=41
+        ),
+        "select": _Fake(poll=_Fake(register=_nothing, ipoll=lambda ms: None), POLLIN=1),
+        "time": _Fake(time, ticks_ms=lambda: chip.ticks_ms, sleep_ms=lambda ms: None),
+        "os": _Fake(os, urandom=_apart(lambda n: unhexlify(chip.draws.pop(0)))),
+        # A garbage collection within a turn would hide the garbage of that turn.
+        "gc": _Fake(gc, collect=lambda: None),
+    }
+    sys.modules.update(fakes)
+
+
+def put_files(files):
+    """Write `files`, {path: text}, to a new file system."""
+    disk = partition(SECTOR * SECTORS)
+    os.VfsLfs2.mkfs(disk)
+    os.mount(os.VfsLfs2(disk), "/")
+    for path, text in files.items():
+        with open(path, "w") as file:
+            file.write(text)
+
+
+def weigh_modules():
+    """From now on, print how many bytes each module of the firmware needs, without the modules that
+    it imports."""
+    load = builtins.__import__
+    inner = [0]
+
+    def weighed(name, *rest):
+        if name in sys.modules or not name.startswith("raftnow."):
+            return load(name, *rest)
+        outer, inner[0] = inner[0], 0
+        gc.collect()
+        before = gc.mem_alloc()
+        module = load(name, *rest)
+        gc.collect()
+        size = gc.mem_alloc() - before
+        tell(module=name[len("raftnow.") :], size=size - inner[0])
+        inner[0] = outer + size
+        return module
+
+    builtins.__import__ = weighed
+
+
+def tell(**what):
+    print(json.dumps(what))
+
+
+def take(line):
+    chip.draws[:] = line["draws"]
+    chip.ticks_ms = line["ms"]
+    chip.sent = chip.first = chip.spent = 0
+    for frame in line.get("frames", ()):
+        frame = unhexlify(frame)
+        chip.frames[chip.count][: len(frame)] = frame
+        chip.lengths[chip.count] = len(frame)
+        chip.count += 1
+
+
+def replay_turn(node):
+    """Replaces Node.step: runs the next turn of the trace, and the commands before it. Prints how
+    much of the heap was in use, and how much garbage was made."""
+    while True:
+        gc.collect()
+        used = gc.mem_alloc()
+        line = trace.next()
+        if line is None:
+            end(node)
+        take(line)
+        heard = chip.count
+        command = unhexlify(line["command"]) if "command" in line else None
+        start = gc.mem_alloc()
+        if command is None:
+            step(node)
+        else:
+            node.driver.propose(command, _nothing)
+        left = gc.mem_alloc() - start - chip.spent
+        if chip.draws or chip.count or chip.sent != line["sent"]:
+            raise ValueError("this board does something else than in the simulator")
+        _rest(node.driver.journal.store)
+        tell(phase=line.get("phase"), used=used, left=left, frames=[heard, chip.sent])
+        if command is None:
+            return
+
+
+def _rest(store):
+    """Erase flash sectors. In the simulator, the loop did that in quiet moments, which are not in
+    the trace. Without erased sectors, a leader would hand over."""
+    while store.dirty and store.ready < _READY:
+        store.tend()
+
+
+def end(node):
+    """Print the state of this board, and the garbage of a turn without work, and of checking and
+    signing a frame."""
+    raft = node.driver.raft
+    for _ in range(_SPINS):  # the first turns still do what was left for a quiet moment
+        chip.spent = 0
+        start = gc.mem_alloc()
+        step(node)
+        spin = gc.mem_alloc() - start - chip.spent
+    frame = bytearray(_FRAME)
+    keys = node.driver.codec.keys
+    start = gc.mem_alloc()
+    keys.seal(frame, 60)
+    sealed = gc.mem_alloc() - start
+    start = gc.mem_alloc()
+    keys.open(frame, 60, keys.key_number)
+    opened = gc.mem_alloc() - start
+    tell(
+        state=[raft.term, raft.commit_index, raft.applied_index],
+        spin=spin,
+        crypto=[opened, sealed],
+    )
+    raise KeyboardInterrupt  # ends the firmware, like Ctrl-C
+
+
+trace = Trace()
+first = trace.next()
+mac = unhexlify(first["mac"])
+put_files(first["files"])
+put_fakes()
+take(trace.next())
+first = None
+gc.collect()
+tell(fakes=gc.mem_alloc())
+weigh_modules()
+
+from raftnow.firmware import node  # noqa: E402
+from raftnow.firmware.health import supervisor  # noqa: E402
+from raftnow.firmware.radio import espnow  # noqa: E402
+
+espnow.random_below = _next_draw  # firmware.start imports it from there
+from raftnow.firmware import start  # noqa: E402
+
+step = node.Node.step
+node.Node.step = replay_turn
+supervisor.run(lambda: start.start(None))

@@ -1,0 +1,76 @@
+"""Measures how much heap the connection to a home's broker needs, in the official MicroPython: on
+each board (firmware.home.gateway), and on the board that is connected."""
+
+import gc
+import json
+import sys
+
+from raftnow.firmware.radio.neighbours import Neighbours
+from raftnow.raft.core import Raft
+from raftnow.raft.database import Database, set_command
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import VOTER
+from raftnow.raft.settings import Settings
+
+sys.modules.update({"socket": None, "select": None})  # only a chip has them
+_BOARDS = 5
+_PLACES = 20
+_TURNS = 2000
+
+
+def used():
+    gc.collect()
+    return gc.mem_alloc()
+
+
+class Broker:
+    """Accepts the connection, and answers each ping."""
+
+    def __init__(self):
+        self._said = b"\x20\3\0\0\0"
+
+    def write(self, data):
+        if data[-2:] == b"\xc0\0":
+            self._said += b"\xd0\0"
+        return len(data)
+
+    def read(self):
+        said, self._said = self._said, b""
+        return said
+
+
+class Driver:
+    """The attributes of a driver that are needed here."""
+
+    def __init__(self):
+        members = [(me, 1, VOTER, me) for me in range(1, _BOARDS + 1)]
+        self.machine = Database()
+        self.raft = Raft(1, 1, Configuration(members), self.machine, Settings(), lambda n: 0)
+        self.requests = self
+        self.now = 0
+        self._neighbours = Neighbours()
+
+    def now_ms(self):
+        return self.now
+
+    def listen(self):
+        return self._neighbours
+
+
+driver = Driver()
+for n in range(_PLACES):
+    driver.machine.apply(set_command("place %d" % n, n))
+before = used()
+from raftnow.firmware.home import gateway  # noqa: E402
+
+settings = gateway.Settings({"wifi": "Home", "broker": "10.0.0.5"}, "demo")
+part = gateway.Gateway(driver, settings, None)
+each = used() - before
+from raftnow.firmware.home.entities import Home  # noqa: E402
+
+home = Home(driver, settings, Broker())
+for _ in range(_TURNS):
+    driver.now += 10
+    home.turn(driver.now)
+assert home.is_served
+print(json.dumps({"gateway_bytes": each, "serving_bytes": used() - before}))

@@ -1,0 +1,73 @@
+"""The radio between virtual boards, and its faults.
+
+It runs in its own process (air_process.py). A call is a line of text to it, the Python literal
+(name, arguments, keywords). The answer is (result, None) or (None, error)."""
+
+import ast
+import subprocess
+import sys
+import threading
+
+from raftnow.tools.build import ROOT
+from rigs.virtual.image import VirtualBoardError
+
+_END_S = 5
+
+
+class VirtualAir:
+    """Starts the process. Boards are known by their names. Raises VirtualBoardError."""
+
+    def __init__(self, macs: dict[str, bytes], seed: int | None = None):
+        """`macs`: {name: address}; boards may be added later."""
+        self._macs = macs
+        self._lock = threading.Lock()
+        command = [sys.executable, "-m", "rigs.virtual.air_process"]
+        self._process = subprocess.Popen(
+            command if seed is None else [*command, str(seed)],
+            cwd=ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            process_group=0,  # so Ctrl-C in the terminal does not end it
+        )
+        self.pid = self._process.pid
+        self.port = int(self._process.stdout.readline() or 0)
+        if not self.port:
+            self.close()
+            raise VirtualBoardError("the radio of the virtual boards did not start: try again")
+
+    def call(self, name, *args, **keywords):
+        """Call the method `name` of rigs.virtual.air_process.AirProcess or tools.sim.air.Air."""
+        with self._lock:
+            try:
+                print((name, args, keywords), file=self._process.stdin, flush=True)
+                result, error = ast.literal_eval(self._process.stdout.readline())
+            except (OSError, ValueError, SyntaxError):
+                raise VirtualBoardError("the radio of the virtual boards has ended") from None
+        if error:
+            raise VirtualBoardError("the radio refused %s: %s" % (name, error))
+        return result
+
+    def close(self):
+        """End the process, and all boards that it watches."""
+        self._process.stdin.close()
+        try:
+            self._process.wait(_END_S)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            self._process.wait()
+        self._process.stdout.close()
+
+    def partition(self, groups: list[list[str]]):
+        """Boards hear each other only within a group. A board may be in several groups, or in
+        none."""
+        self.call("partition", [[self._mac(name) for name in group] for group in groups])
+
+    def heal(self):
+        """All boards hear each other again."""
+        self.call("heal")
+
+    def _mac(self, name):
+        if name not in self._macs:
+            raise VirtualBoardError("there is no board %s" % name)
+        return self._macs[name]

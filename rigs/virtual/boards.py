@@ -1,0 +1,267 @@
+"""Starts, stops and restarts virtual boards.
+
+Each board is a MicroPython process, and the radio is another process:
+
+    with VirtualBoards("build/virtual/demo") as boards:
+        for n in range(1, 6):
+            boards.add("node%d" % n, {"id": n}, files=start_files(), modules=modules())
+        boards.start_all()
+        boards.kill("node1")            # power cut
+        boards.air.partition([["node2", "node3"], ["node4", "node5"]])
+        boards.restart("node1")
+
+The files of a board are in DIRECTORY/NAME: flash.bin, rtc.bin, console.log, settings.json, and
+`port`, its serial port. A board that resets itself is started again. However this process ends, the
+air process notices it, and ends all boards.
+"""
+
+import json
+import select
+import threading
+import time
+from pathlib import Path
+
+from rigs.interpreter import micropython
+from rigs.virtual import image, process
+from rigs.virtual.air import VirtualAir
+from rigs.virtual.image import VirtualBoardError
+from rigs.virtual.process import Board
+
+# Each answer of the serial console ends with this. Programs should not print it.
+PROMPT = process.PROMPT.decode()
+# How often the serial ports and the watchdogs are checked, s.
+_TURN_S = 0.05
+OPTIONS = {"program_us", "erase_us", "ticks_offset_ms", "wifi", "espnow_v2"}
+OPTIONS |= {"leak_after", "torn_every", "has_eui64"}
+
+
+class VirtualBoards:
+    """The boards in one directory. close(), or the end of the `with` block, ends them all."""
+
+    def __init__(self, directory, seed: int | None = None):
+        """`seed`: of the radio's random numbers. Raises VirtualBoardError if MicroPython is
+        missing."""
+        self.directory = Path(directory).resolve()
+        self.directory.mkdir(parents=True, exist_ok=True)
+        try:
+            micropython()
+        except ImportError as error:
+            raise VirtualBoardError(str(error)) from None
+        self._boards = {}
+        self._macs = {}
+        self._router = self.directory / "router"
+        self._router.write_text("")
+        self._lock = threading.RLock()
+        self._closing = False
+        self.air = VirtualAir(self._macs, seed)
+        self._monitor = threading.Thread(target=self._watch, daemon=True, name="virtual-boards")
+        self._monitor.start()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def close(self):
+        """End all processes. Images and logs stay."""
+        with self._lock:
+            if self._closing:
+                return
+            self._closing = True
+            for board in self._boards.values():
+                board.end()
+        self._monitor.join()
+        for board in self._boards.values():
+            board.port.close()
+        self.air.close()
+
+    def _watch(self):
+        """The thread that handles the boards' messages, resets and watchdogs."""
+        while not self._closing:
+            with self._lock:
+                ends = [end for board in self._boards.values() for end in board.ends()]
+            try:
+                select.select(ends, [], [], _TURN_S)
+            except (OSError, ValueError):
+                pass  # a board was switched off between the two lines
+            with self._lock:
+                for board in self._boards.values() if not self._closing else ():
+                    board.serve()
+
+    def _board(self, name):
+        if name not in self._boards:
+            raise VirtualBoardError("there is no board %s" % name)
+        return self._boards[name]
+
+    # --- boards and their flash ---
+
+    def add(self, name, config=None, mac=None, files=None, layout="raft", modules=None, **options):
+        """Add a board. If its directory has no flash image yet, make one.
+
+        `config` becomes /config.json. `files`: {path on the board: bytes, text or Path}; they
+        replace existing ones. `mac`: 6 bytes, by default 02:52:41:46:54:n. `modules`: the frozen
+        modules of its MicroPython (see flash).
+
+        Options: `program_us`, `erase_us`: the time for writing and erasing flash (0). `wifi`: a
+        router in reach, {"ssid", "key", "channel"}. `ticks_offset_ms`: what time.ticks_ms() shows
+        at the start (0); with 2**30 - 5000, it wraps after 5 s. `espnow_v2`: its firmware accepts
+        long frames. `leak_after`: after so many broadcasts, the radio sends no more (0: never).
+        `torn_every`: one frame in so many is read before it is complete (700; 0: never).
+        `has_eui64`: the board is an ESP32-C6 or C5.
+        """
+        if set(options) - OPTIONS:
+            raise TypeError("unknown board option: %s" % sorted(set(options) - OPTIONS)[0])
+        if name in self._boards:
+            raise VirtualBoardError("there is already a board %s" % name)
+        mac = mac or b"\x02RAFT" + bytes([len(self._boards) + 1])
+        if mac in self._macs.values():
+            raise VirtualBoardError("two boards cannot have the same MAC")
+        directory = self.directory / name
+        directory.mkdir(mode=0o700, exist_ok=True)  # it contains the cluster's key
+        board = Board(directory, mac, options, self.air, self._router)
+        contents = dict(files or {})
+        if config is not None:
+            contents["/config.json"] = json.dumps(config)
+        if not board.image.exists():
+            image.create(board.image, contents, layout)
+        elif contents:
+            image.update(board.image, contents)
+        with self._lock:
+            self._boards[name] = board
+            self._macs[name] = mac
+        self.flash(name, modules)
+        return board
+
+    def flash(self, name, modules):
+        """Give a board other frozen modules, {"raftnow/raft/core.py": its .mpy}, as
+        tools.build.modules() compiles them. It uses them from its next start on."""
+        self._board(name).modules = image.freeze(self.directory, modules) if modules else ""
+
+    def image(self, name) -> Path:
+        """Path of a board's flash image; change it only while the board is off."""
+        return self._board(name).image
+
+    def write_files(self, name, files, remove=()):
+        """Write files to the flash of a board that is off."""
+        image.update(self._image_at_rest(name), files, remove)
+
+    def read_file(self, name, path) -> bytes:
+        """Read a file from the flash of a board that is off."""
+        return image.read(self._image_at_rest(name), path)
+
+    def _image_at_rest(self, name):
+        if self.state(name) == "on":
+            raise VirtualBoardError("%s is on: switch it off before you use its flash" % name)
+        return self.image(name)
+
+    def mac(self, name) -> bytes:
+        """The 6 bytes of a board's Wi-Fi MAC."""
+        return self._board(name).mac
+
+    # --- state ---
+
+    @property
+    def names(self) -> list[str]:
+        return list(self._boards)
+
+    def state(self, name) -> str:
+        """ "off", "on", or "dead" if its process ended by itself."""
+        return self._board(name).state
+
+    def boots(self, name) -> int:
+        """How often the board has started, including its own resets."""
+        return self._board(name).boots
+
+    def level(self, name, pin) -> int:
+        """1 while the board sets this pin high, for example for its LED; else 0."""
+        return self._board(name).pins.get(pin, 0)
+
+    def pid(self, name) -> int | None:
+        """Process id; None if the board is off."""
+        process = self._board(name).process
+        return None if process is None else process.pid
+
+    # --- serial port ---
+
+    def log(self, name) -> Path:
+        """Path of the file with all that the board has printed."""
+        return self._board(name).log
+
+    def port(self, name) -> str:
+        """Path of the board's serial port, for mpremote and other programs."""
+        return self._board(name).port.path
+
+    def unplug(self, name):
+        """Pull the USB cable, and plug it in again: the board goes on, and has a new port."""
+        with self._lock:
+            board = self._board(name)
+            board.port.close()
+            board.plug()
+
+    def type(self, name, text):
+        """Type text on the board's serial port. MicroPython's prompt reads it when main.py has
+        ended; Ctrl-C ("\\x03") ends it."""
+        with self._lock:
+            board = self._board(name)
+            if board.process is None:
+                raise VirtualBoardError("%s is off" % name)
+            if not board.type(text.encode()):
+                raise VirtualBoardError("%s does not read its serial input" % name)
+
+    def wait_for(self, name, text, timeout_s=20.0, start=0) -> str:
+        """Wait until the board has printed `text`; returns its output from byte `start` on."""
+        log = self.log(name)
+        end = time.monotonic() + timeout_s
+        while True:
+            console = log.read_bytes()[start:].decode(errors="replace") if log.exists() else ""
+            if text in console:
+                return console
+            if time.monotonic() > end:
+                tail = console.splitlines()[-1:] or [""]
+                raise VirtualBoardError(
+                    "%s did not print %r in %g s; its last line is %r"
+                    % (name, text, timeout_s, tail[0])
+                )
+            time.sleep(0.005)
+
+    def ask(self, name, line, timeout_s=20.0) -> str:
+        """Type a line at MicroPython's prompt, and return what it prints."""
+        start = self.log(name).stat().st_size
+        self.type(name, line + "\n")
+        console = self.wait_for(name, PROMPT, timeout_s, start)
+        return console.partition("\n")[2].rpartition(PROMPT)[0]
+
+    # --- power, buttons and routers ---
+
+    def start(self, name):
+        """Switch a board on, if it is not on already."""
+        with self._lock:
+            if self.state(name) in ("off", "dead"):
+                self._board(name).start()
+
+    def start_all(self):
+        for name in self.names:
+            self.start(name)
+
+    def kill(self, name):
+        """Cut the power. Everything that is not in flash is lost, also the RTC's memory."""
+        with self._lock:
+            self._board(name).end()
+
+    def restart(self, name):
+        """Cut the power and switch on again."""
+        with self._lock:
+            self.kill(name)
+            self.start(name)
+
+    def hold(self, name, *pins):
+        """From the next start on, the buttons at these pins are pressed; without pins, none is."""
+        self._board(name).options["held"] = pins
+
+    def move_router(self, channel, refusal=0):
+        """Move all routers to another channel (1..13), or switch them off (0). Boards in their
+        network lose the connection, and look for them if they were told to. `refusal`: ESP-IDF's
+        reason (1..255) why the routers let nobody in, 0 if they do."""
+        with self._router.open("r+") as file:  # boards read it meanwhile: it is never empty
+            file.write("%02d %03d" % (channel, refusal))

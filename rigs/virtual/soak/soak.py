@@ -1,0 +1,183 @@
+"""Runs a soak: virtual boards, clients and random faults in real time, and a check at the end."""
+
+import select
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random, SystemRandom
+
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.model.linearizable import check
+from raftnow.raft.message import APPEND, COMMITTED, LINEARIZABLE, MEMBERS, STALE, VOTER
+from raftnow.tools.build import DATA, ROOT
+from rigs.virtual.cluster import VirtualCluster
+from rigs.virtual.soak.clients import Client, Notes, now_us
+from rigs.virtual.soak.nemesis import Nemesis, schedule
+
+BOARDS = 5
+# The collector accepts four PCs: these, and the one that causes faults.
+LINKS = 3
+CLIENTS_A_LINK = 3
+HISTORY = DATA / "soak" / "history.txt"
+SETTLE_S = 60  # for a leader, all voters, a write and equal databases after the last fault
+DRAIN_S = 30  # after the last fault, clients get their last answers within this time
+TURN_S = 0.01
+# Writing and erasing flash takes some time, so that the power is also cut meanwhile. But it is
+# faster than a real flash: if two boards lead by mistake, it is only for a moment, and writes must
+# fit into it.
+FLASH = {"program_us": 200, "erase_us": 4000}
+# Removed and demoted boards vote again before the next faults.
+SETTINGS = {"promote_ms": 2000}
+
+
+def run(
+    minutes: float,
+    seed: int | None = None,
+    say=print,
+    boards: int = BOARDS,
+    calm: bool = False,
+    history: Path = HISTORY,
+    root: Path = ROOT,
+) -> dict:
+    """Run a soak for `minutes`; returns the result as a dict for JSON. `seed`: of the faults; None:
+    any. `calm`: without faults. `history`: the file for all requests and answers. `root`: the
+    folder with the boards' firmware. `say(line)` is called with the progress. Raises LinkError or
+    VirtualBoardError if it cannot begin."""
+    if seed is None:
+        seed = SystemRandom().randrange(1_000_000)
+    say("seed %d" % seed)
+    flash = {} if calm else FLASH
+    with (
+        VirtualCluster("soak", boards, root=root, seed=seed, settings=SETTINGS, **flash) as demo,
+        ExitStack() as links,
+    ):
+        events = [] if calm else schedule(seed, minutes * 60)
+        soak = _Soak(demo, events, seed, say, links)
+        try:
+            soak.run(minutes * 60)
+            wrong = soak.settle()
+        finally:
+            # Save the history also if the soak was stopped.
+            history.parent.mkdir(parents=True, exist_ok=True)
+            history.write_text(str(soak.notes.history))
+    changes = len(soak.leaders) - 1
+    if calm and changes:
+        wrong.append("the leader changed %d times, though there were no faults" % changes)
+    operations = soak.notes.history.operations
+    say("checking %d operations" % len(operations))
+    verdict = check(soak.notes.history)
+    for line in [*wrong, *verdict.lines()]:
+        say(line)
+    return {
+        "ok": verdict.ok and not wrong,
+        "linearizable": verdict.ok,
+        "operations": len(operations),
+        "minutes": minutes,
+        "seed": seed,
+        "changes_committed": sum(o.kind != "read" and o.code == COMMITTED for o in operations),
+        "wrong": wrong,
+        "leader_changes": changes,
+        "faults": dict(sorted(soak.nemesis.done.items())),
+        "history": str(history),
+    }
+
+
+class _Soak:
+    def __init__(self, demo, events, seed, say, links):
+        self.notes = Notes()
+        self.leaders = {}  # term -> boards that were heard to lead in it
+        self._nodes = demo.cluster.nodes
+        self._voters = len(demo.cluster.first_voters)
+        self._open = lambda: links.enter_context(Link.to(demo.cluster, self._on_heard))
+        self._watch = self._open()
+        self._watch.wait_leader(SETTLE_S)
+        draws = Random("%d/nemesis" % seed)
+        self.nemesis = Nemesis(demo, self._watch, events, draws, say)
+        self._links = [self._open() for _ in range(LINKS)]
+        self._clients = []
+        for number, link in enumerate(self._links * CLIENTS_A_LINK, 1):
+            draws = Random("%d/%d" % (seed, number))
+            self._clients.append(Client("pc%d" % number, link, self._nodes, draws, self.notes))
+
+    def run(self, seconds):
+        """Cause faults and send requests for this time, then wait for the last answers."""
+        begin_s = time.monotonic()
+        while time.monotonic() - begin_s < seconds:
+            self._turn()
+            self.nemesis.step(time.monotonic() - begin_s)
+        self.nemesis.heal()
+        for client in self._clients:
+            client.goes_on = False
+        end_s = time.monotonic() + DRAIN_S
+        while time.monotonic() < end_s and not all(client.idle for client in self._clients):
+            self._turn()
+        for client in self._clients:
+            client.end()
+        for link in [self._watch, *self._links]:
+            link.close()
+
+    def _turn(self):
+        links = [self._watch, *self._links]
+        select.select(links, [], [], TURN_S)
+        for link in links:
+            link.pump()
+            link.client.finished()
+        for client in self._clients:
+            client.step()
+
+    def _on_heard(self, heard):
+        message = heard.message
+        if message is not None and message.type == APPEND and not heard.ours:
+            self.leaders.setdefault(message.term, set()).add(message.src)
+
+    def settle(self):
+        """Everything is repaired. Now all voters must be back, a write must succeed, and all
+        databases must be equal. Returns what is wrong, in sentences."""
+        wrong = [
+            "boards %s all led in term %d" % (sorted(leaders), term)
+            for term, leaders in self.leaders.items()
+            if len(leaders) > 1
+        ]
+        # A new link has heard nothing yet, so it reads only what the repaired cluster says.
+        self._watch = self._open()
+        end_s = time.monotonic() + SETTLE_S
+        for demand, failure in (
+            (self._all_vote, "not all boards vote again"),
+            (self._write, "no write is committed"),
+            (self._equal, "the boards have different databases"),
+        ):
+            try:
+                while not demand():
+                    if time.monotonic() > end_s:
+                        raise LinkError(failure)
+            except LinkError as error:
+                wrong.append("%d s after the last fault: %s" % (SETTLE_S, error))
+                break
+        resets = self.nemesis.resets()
+        if resets:
+            text = "boards have crashed and restarted %d times: read crash.log and console.log"
+            wrong.append(text % resets)
+        return wrong
+
+    def _all_vote(self):
+        reading = self._watch.read(self._watch.wait_leader(SETTLE_S), 5, part=MEMBERS)
+        voters = sum(role == VOTER for _, _, role, _ in reading.values or ())
+        return voters == self._voters
+
+    def _write(self):
+        called_us, value = now_us(), self.notes.new_value()
+        command = self._watch.set(None, 0, value, 15)
+        self.notes.changed("final", called_us, ("set", 0, (value,)), command)
+        return command.state == DONE
+
+    def _equal(self):
+        """Read the database of each board, and the newest one through each board."""
+        databases = []
+        for node in self._nodes:
+            for level in (LINEARIZABLE, STALE):
+                called_us = now_us()
+                reading = self._watch.read(node, 5, level)
+                self.notes.read("final", called_us, reading)
+                databases.append(reading.values)
+        return None not in databases and all(values == databases[0] for values in databases)

@@ -1,0 +1,159 @@
+"""Runs in a virtual board's process before MicroPython's prompt appears.
+
+It loads the fake modules, replaces the file system of this computer by that of the flash image, and
+runs /boot.py and /main.py, as an ESP32 does. The frozen modules are a ROMFS image outside the heap.
+
+The fakes are put into sys.modules, where an import looks first. So the firmware finds them under
+their real names, and cannot reach any file of this computer.
+"""
+
+import asyncio  # before the fake `time`: asyncio keeps the clock of the host
+import asyncio.event
+import asyncio.funcs
+import asyncio.lock
+import asyncio.stream  # noqa: F401
+import gc
+import json
+import sys
+
+import micropython
+import uctypes
+import utime
+import vfs
+
+_BLOCK = 4096
+_BOOT = """\
+# This file is executed on every boot (including wake-boot from deepsleep)
+#import esp
+#esp.osdebug(None)
+#import webrepl
+#webrepl.start()
+"""
+_HERE = __file__[: -len("/startup.py")]
+_PARTS = ("neopixel", "dht", "onewire", "ds18x20")  # which a chip has frozen
+
+
+class Interruptible:
+    """The module `micropython`, except for kbd_intr(): here the supervisor handles Ctrl-C."""
+
+    def __init__(self, chip):
+        self._chip = chip
+
+    def __getattr__(self, name):
+        return getattr(micropython, name)
+
+    def kbd_intr(self, character):
+        self._chip.tell({"interrupts": character == 3})
+
+
+def install(settings):
+    """Fill in the module _chip and load the fakes; returns `esp32`, which has the partitions."""
+    sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/demo/fakes"]
+    import _chip
+    import nor
+
+    _chip.settings = settings
+    _chip.supervisor = open(settings["supervisor_fd"], "w")
+    _chip.flash = nor.Flash(
+        settings["image"], settings.get("program_us", 0), settings.get("erase_us", 0)
+    )
+    _chip.partitions = [tuple(entry) for entry in settings["partitions"]]
+    _chip.rtc = open(settings["rtc"], "r+b")
+    _chip.router = open(settings["router"])
+    mac = bytes(int(settings["mac"][i : i + 2], 16) for i in range(0, 12, 2))
+    _chip.link = _chip.Link(settings["air_port"], mac)
+
+    import time
+
+    time._configure(settings.get("ticks_offset_ms", 0))
+    import os  # noqa: F401
+
+    import esp32
+    import espnow  # noqa: F401
+    import machine
+    import network
+
+    for name in _PARTS:
+        __import__(name)
+    # A soft reset leaves the interfaces up.
+    wlan = settings.get("wlan")
+    if wlan:
+        network.restore(*wlan)
+    sys.modules["micropython"] = Interruptible(_chip)
+    for name in ("startup", "_chip", "heap", "nor", "airlink"):
+        del sys.modules[name]
+    sys.atexit(machine.soft_reset)  # as Ctrl-D and sys.exit() do at a chip's prompt
+    gc.collect()
+    _chip.ballast = bytearray(gc.mem_free() - _chip.HEAP)
+    _chip.heap_of_fakes = gc.mem_alloc()
+    return esp32
+
+
+def freeze(address=0, size=0):
+    """Mount the ROMFS image at `address`, so that its modules are imported like frozen ones;
+    returns sys.path. Its folder is `/.frozen`, as MicroPython uses `.frozen` for modules of its
+    own."""
+    if not size:
+        return ["", ".frozen", "/lib"]
+    vfs.mount(vfs.VfsRom(uctypes.bytearray_at(address, size)), "/.frozen")
+    return ["", "/.frozen", ".frozen", "/lib"]
+
+
+def mount(esp32):
+    """As _boot.py on a chip: mount `vfs` at /. Format it if it is blank. False if it is damaged."""
+    vfs.umount("/")
+    block_device = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="vfs")[0]
+    try:
+        vfs.mount(vfs.VfsLfs2(block_device), "/")
+        return True
+    except OSError:
+        pass
+    first = bytearray(_BLOCK)
+    block_device.readblocks(0, first)
+    if first != b"\xff" * _BLOCK:
+        return False
+    print("Performing initial setup")
+    vfs.VfsLfs2.mkfs(block_device)
+    vfs.mount(vfs.VfsLfs2(block_device), "/")
+    with open("boot.py", "w") as f:
+        f.write(_BOOT)
+    return True
+
+
+def run(name, namespace):
+    """Run a file as a chip does. True if it ended without an error, or is missing."""
+    try:
+        with open(name) as source:
+            code = compile(source.read(), name, "exec")
+    except OSError:
+        return True
+    except Exception as error:
+        sys.print_exception(error)
+        return False
+    try:
+        exec(code, namespace)
+        return True
+    except SystemExit:
+        sys.modules["machine"].soft_reset()
+    except BaseException as error:
+        sys.print_exception(error)
+    return False
+
+
+def main(namespace):
+    with open(sys.argv[1]) as file:
+        settings = json.load(file)
+    modules = map(int, sys.argv[2:])
+    esp32 = install(settings)
+    if not mount(esp32):
+        while True:
+            print("The filesystem appears to be corrupted.")
+            utime.sleep(3)
+    sys.path[:] = freeze(*modules)
+    sys.argv[:] = []
+    gc.collect()
+    sys.modules["micropython"].kbd_intr(3)
+    # main.py does not run after an exception in boot.py, nor if a PC has switched on raw mode.
+    if run("boot.py", namespace) and not settings.get("raw"):
+        run("main.py", namespace)
+    sys.modules["micropython"].kbd_intr(3)
