@@ -9,7 +9,11 @@ one if the board is silent, or cannot serve:
                                        <-- ORDER_SERVES, each second: how that goes
 
 A board that joins a router's network hears no other boards for some seconds. So the leader does not
-name itself, unless it is alone. If the router is on another channel, the cluster moves there.
+name itself, unless it is alone, and a voter that the majority needs breaks off its search before
+the leader would step down. If the router is on another channel, the cluster moves there.
+
+Each appointment has a new number, and a gateway's writes are fenced by it (raft.sessions): they
+count only while that appointment is the latest one in the log.
 """
 
 from struct import pack, unpack
@@ -19,6 +23,7 @@ from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.database import check_place
 from raftnow.raft.message import const
+from raftnow.raft.sessions import metadata_fence
 
 # What a board reports, each with another number.
 SERVES = const(0)  # for how many seconds, 48 days at most
@@ -28,8 +33,11 @@ NO_BROKER = const(3)
 REFUSED = const(4)  # by the broker: MQTT's reason code
 FAILED = const(5)  # by an unexpected error
 TRIES = const(6)
+NEEDED = const(7)  # it broke off its search for the router, as the majority needs it
 
 _STATUS = "<BBI"
+_FIELD = const(4)  # of the cluster metadata: the appointment, node id | its number << 8
+_APPOINTMENTS = const(1 << 22)  # then the numbers repeat: an appointment has 30 bits
 _LOOK_MS = const(100)
 _TELL_MS = const(1000)
 _SERVED_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
@@ -79,6 +87,10 @@ class Settings:
                 check_place(place)
             except ValueError as error:
                 raise ConfigError("things: %s" % error)
+            component = things[name].get("component", "sensor")  # it becomes part of a topic
+            if not isinstance(component, str) or not component.replace("_", "").isalpha():
+                what = "things: component is a name like switch or binary_sensor, not %r"
+                raise ConfigError(what % (component,))
             self.things[place] = things[name]
         for name in values:
             raise ConfigError("unknown setting %r of home" % name)
@@ -86,6 +98,29 @@ class Settings:
 
 class Trouble(Exception):
     """This board cannot serve. The arguments are a kind of report, and its other number."""
+
+
+class Writer:
+    """Proposes the gateway's writes. It outlives the connections to the broker, so that a new
+    connection can wait for the last write of the previous one, and does not overtake it.
+
+    Attributes:
+        appointment: The appointment that writes are fenced by.
+        result: The result code of the last write; None while it is under way.
+    """
+
+    def __init__(self, driver) -> None:
+        self._driver = driver
+        self.appointment = 0
+        self.result: int | None = codes.COMMITTED
+
+    def write(self, command: bytes) -> None:
+        """Propose `command`. Call this only while `result` is not None."""
+        self.result = None
+        self._driver.propose(command, self._on_result, metadata_fence(_FIELD, self.appointment))
+
+    def _on_result(self, code: int, index: int, term: int) -> None:
+        self.result = code
 
 
 class Gateway:
@@ -96,6 +131,7 @@ class Gateway:
         self._driver = driver
         self._settings = settings
         self._router = router
+        self._writer = Writer(driver)
         self._due_ms = 0
         # While this board is named.
         self._task = None  # the generator `_serve`
@@ -136,18 +172,22 @@ class Gateway:
         if self._word is not None and now_ms >= self._tell_ms:
             self._tell(raft, now_ms)
 
+    def _appointment(self) -> int:
+        """The latest appointment that this node has applied; 0: there was none."""
+        return self._driver.raft.sessions.shared[_FIELD]
+
     # The leader.
 
     def _appoint(self, raft, now_ms):
         """Leader: name a board if none serves."""
-        server = raft.sessions.shared[-1]
+        server = self._appointment() & 0xFF
         if self._named is None:  # we have just become the leader: believe that it serves
             self._named, self._said = server, SERVES
             self._there_ms = self._told_ms = now_ms
             self._named_ms = now_ms - _JOIN_MS
             self._tries = 0
             self._last = TRIES
-        members = raft.configuration.identities
+        members = raft.configuration.voters + raft.configuration.learners
         able = sorted([who & 0xFF for who in members if raft.heard_recently(who)])
         if server in able or server == raft.me:
             self._there_ms = now_ms
@@ -160,8 +200,9 @@ class Gateway:
             return
         chosen = ([who for who in able if who > server] + able)[0]
         if chosen != server:
+            number = ((self._appointment() >> 8) + 1) % _APPOINTMENTS
             try:
-                raft.share(raft.sessions.shared[:-1] + (chosen,))
+                raft.share(raft.sessions.shared[:_FIELD] + (chosen | number << 8,))
             except Busy:
                 return
             self._driver.touched = True
@@ -200,7 +241,7 @@ class Gateway:
         """True if this board is to serve, as far as it knows."""
         raft = self._driver.raft
         is_led = self._driver.now_ms() - self._led_ms < _CUT_OFF_MS
-        return is_led and raft.sessions.shared[-1] == raft.me
+        return is_led and self._appointment() & 0xFF == raft.me
 
     def _tell(self, raft, now_ms):
         word = self._word
@@ -281,9 +322,7 @@ class Gateway:
         """Join the router's network, and have the cluster on its channel."""
         router, channels = self._router, self._driver.channels
         for _ in range(2):
-            router.join()
-            if not (yield from self._wait(router.is_in, _ROUTER_MS)):
-                raise Trouble(NO_ROUTER, router.why_not())
+            yield from self._search()
             channel = router.settle()
             if channel == channels.home:
                 return
@@ -292,6 +331,41 @@ class Gateway:
             yield from self._wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
         raise Trouble(FAR_CHANNEL, channel)
 
+    def _search(self):
+        """Find the router and join its network. This node is deaf until it has found it."""
+        driver, router = self._driver, self._router
+        raft = driver.raft
+        is_needed = yield from self._majority_needs_us()
+        # If the majority needs us, this read needs our ack: the leader's quorum timer starts anew.
+        yield from self._catch_up()
+        if not self.is_named() or raft.role == codes.LEADER and raft.configuration.majority > 1:
+            raise Trouble(TRIES)
+        began_ms = driver.now_ms()
+        # After that, one heartbeat has to reach us, and our ack the leader.
+        deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
+        router.join()
+        while not router.is_in():
+            now_ms = driver.now_ms()
+            if is_needed and now_ms - max(began_ms, raft.heard_leader_ms) >= deaf_max_ms:
+                raise Trouble(NEEDED)
+            if now_ms - began_ms >= _ROUTER_MS:
+                raise Trouble(NO_ROUTER, router.why_not())
+            yield
+
+    def _majority_needs_us(self):
+        """True unless we overhear a majority of the other voters within an election timeout."""
+        raft = self._driver.raft
+        configuration = raft.configuration
+        if raft.identity not in configuration.voters or configuration.majority == 1:
+            return False
+        count = self._driver.requests.listen().count
+        before = {who & 0xFF: count(who & 0xFF) for who in configuration.voters}
+
+        def others_suffice():
+            return sum([count(node) != before[node] for node in before]) >= configuration.majority
+
+        return not (yield from self._wait(others_suffice, raft.settings.election_max_ms))
+
     def _serve_broker(self):
         """Connect to the broker, and stay until the connection ends."""
         from raftnow.firmware.home.entities import Home
@@ -299,12 +373,14 @@ class Gateway:
 
         driver = self._driver
         stream = None
+        appointment = self._writer.appointment = self._appointment()
         try:
             stream = self._router.connect(self._settings.broker, self._settings.port)
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
-            home = Home(driver, self._settings, stream)
-            while self.is_named() and self._router.is_in():
+            home = Home(driver, self._settings, stream, self._writer)
+            # So `home` never sees the result FENCED: the broker keeps that change for the next one.
+            while self._appointment() == appointment and self.is_named() and self._router.is_in():
                 home.turn(driver.now_ms())
                 if home.is_served and self._word != SERVES:
                     self._since_ms = driver.now_ms()

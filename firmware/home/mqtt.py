@@ -7,16 +7,19 @@ answer: more data on its way would take memory that Wi-Fi needs.
 import select
 import socket
 from errno import EAGAIN, EINPROGRESS
-from struct import pack, unpack_from
+from struct import pack
 
 from raftnow.raft.message import const
 
 _READ = const(512)
 _PORTION = const(1400)  # bytes
-_PACKET_MAX = const(1024)  # bytes; the broker sends no longer packet
+_PACKET_MAX = const(1024)  # bytes; a broker that sends a longer packet is disconnected
+_LENGTH_SIZE_MAX = const(4)  # bytes of a variable-length integer (MQTT 5, 1.5.5)
 WANTED_MAX = const(8)  # the broker sends at most this many messages before we acknowledge one
-_IDLE_MS = const(1000)  # after this time without a message, send a ping
-_GONE_MS = const(5000)  # a ping without an answer for this time: the broker is gone
+_IDLE_MS = const(1000)  # from one ping to the next, whatever is received meanwhile
+_KEEP_ALIVE_MS = const(2500)  # the same while a ping is unanswered
+_GONE_MS = const(5000)  # a ping is unanswered and no packet comes for this time: the broker is gone
+_BACKLOG_MS = const(60_000)  # how long the answer to a ping may wait behind other packets
 _KEEPS_S = const(5)  # after 1.5 times this time without a packet, the broker ends the connection
 
 _CONNECT, _CONNACK, _PUBLISH, _PUBACK = const(0x10), const(0x20), const(0x30), const(0x40)
@@ -88,8 +91,11 @@ class Client:
         self._out = []  # packets to send; joined, they would need a large free piece of memory
         self._out_size = 0  # bytes of all these
         self._is_in = False  # the broker has accepted the connection
-        self._pinged_ms = now_ms  # when the last ping was sent; None: it is answered
+        self._unanswered = 1  # pings; at first, the CONNECT
+        self._waits_since_ms = now_ms  # when `_unanswered` was last 0
+        self._pinged_ms = now_ms
         self._heard_ms = now_ms
+        self._needs_ping = False  # a packet was queued after the last ping
         # The will is retained, and is sent late: another board may connect before.
         flags = 0x24 | (0xC0 if user[0] else 0)
         body = _text("MQTT") + pack(">BBH", 5, flags, _KEEPS_S)
@@ -108,6 +114,7 @@ class Client:
         head.append(size)
         self._out.append(bytes(head) + body)
         self._out_size += len(self._out[-1])
+        self._needs_ping = kind != _PINGREQ and kind != _CONNECT
 
     def publish(self, topic, text, is_kept=True):
         """Send `text` to `topic`. `is_kept`: the broker keeps it for later subscribers."""
@@ -126,15 +133,18 @@ class Client:
 
     def has_room(self):
         """True if the broker has got the last portion, and the next one is not full."""
-        return self._is_in and self._pinged_ms is None and self._out_size < _PORTION
+        return self._is_in and not self._unanswered and self._out_size < _PORTION
+
+    def is_flushed(self) -> bool:
+        """True if the broker has processed every packet so far."""
+        return not self._unanswered and not self._needs_ping
 
     def turn(self, now_ms, hears=True):
         """Send packets that wait, and return the next message, (topic, data, number), or None. A
         number other than 0 has to be acknowledged. `hears`: False to take no message now. Raises
         Refused, OSError."""
-        if self._pinged_ms is None and (self._out or now_ms - self._heard_ms >= _IDLE_MS):
-            self._say(_PINGREQ, b"")
-            self._pinged_ms = now_ms
+        if self._is_in:
+            self._ping_if_due(now_ms)
         while self._out:
             size = self._stream.write(self._out[0])
             self._out_size -= size
@@ -142,34 +152,64 @@ class Client:
                 self._out[0] = self._out[0][size:]
                 break
             self._out.pop(0)
-        if not hears:
-            return None
-        kind, body = self._next()
-        if not kind:  # read more only then: outside the heap, it takes no memory of ours
+        message = None
+        # Messages cause answers, so take none from a broker that does not read them.
+        if hears and self._out_size < _PORTION:
+            try:
+                message = self._receive(now_ms)
+            except (IndexError, ValueError):
+                raise OSError("malformed packet")
+        if self._unanswered:
+            waited_ms = now_ms - self._waits_since_ms
+            if min(waited_ms, now_ms - self._heard_ms) >= _GONE_MS or waited_ms >= _BACKLOG_MS:
+                raise OSError("no answer")
+        return message
+
+    def _ping_if_due(self, now_ms: int) -> None:
+        """The broker's keep-alive timer counts only packets that we send (MQTT 5, 3.1.2.10)."""
+        idle_ms = now_ms - self._pinged_ms
+        if self._unanswered:
+            if idle_ms < _KEEP_ALIVE_MS:
+                return
+        elif self._needs_ping or idle_ms >= _IDLE_MS:
+            self._waits_since_ms = now_ms
+        else:
+            return
+        self._say(_PINGREQ, b"")
+        self._unanswered += 1
+        self._pinged_ms = now_ms
+
+    def _receive(self, now_ms: int) -> tuple | None:
+        """Handle at most one packet; return it if it is a message."""
+        packet = self._next()
+        if packet is None:  # read more only then: outside the heap, it takes no memory of ours
             self._in += self._stream.read()
-            kind, body = self._next()
-        if kind:
-            self._heard_ms = now_ms
-        elif self._pinged_ms is not None and now_ms - self._pinged_ms >= _GONE_MS:
-            raise OSError("no answer")
+            packet = self._next()
+        if packet is None:
+            return None
+        self._heard_ms = now_ms
+        kind, body = packet
         if kind == _CONNACK or kind == _DISCONNECT:
             reason = body[kind == _CONNACK] if body else 0
             if reason or kind == _DISCONNECT:
                 raise Refused(reason)
             self._is_in = True
-            self._pinged_ms = None
-        elif kind == _PINGRESP:
-            self._pinged_ms = None
+            self._unanswered = 0
+        elif kind == _PINGRESP and self._unanswered:
+            self._unanswered -= 1
         elif kind & 0xF0 == _PUBLISH:
             return _message(kind, body)
         return None
 
     def _next(self):
-        """(kind, body) of the next packet; (0, b"") if it has not come completely."""
+        """(kind, body) of the next packet; None if it has not come completely. Raises ValueError
+        if it is too long, so that `_in` never exceeds _PACKET_MAX + _READ bytes."""
         size, begin = _length(self._in, 1)
+        if size > _PACKET_MAX - begin:
+            raise ValueError("packet too long")
         end = begin + size
         if not begin or len(self._in) < end:
-            return 0, b""
+            return None
         kind, body = self._in[0], self._in[begin:end]
         self._in = self._in[end:]
         return kind, body
@@ -185,9 +225,12 @@ def _text(text):
 
 
 def _length(data, at):
-    """(length that is encoded at `at`, where it ends); (0, 0) if it has not come completely."""
+    """(length that is encoded at `at`, where it ends); (0, 0) if it has not come completely.
+    Raises ValueError if it is malformed."""
     length = shift = 0
     while at < len(data):
+        if shift == 7 * _LENGTH_SIZE_MAX:
+            raise ValueError("length too long")
         length |= (data[at] & 127) << shift
         shift += 7
         at += 1
@@ -197,12 +240,13 @@ def _length(data, at):
 
 
 def _message(kind, body):
-    """(topic, data, number) of a PUBLISH packet."""
-    at = 2 + unpack_from(">H", body)[0]
+    """(topic, data, number) of a PUBLISH packet. Raises IndexError or ValueError if it is
+    malformed."""
+    at = 2 + (body[0] << 8 | body[1])
     topic = str(body[2:at], "utf-8")
     number = 0
     if kind & 6:
-        number = unpack_from(">H", body, at)[0]
+        number = body[at] << 8 | body[at + 1]
         at += 2
     properties, at = _length(body, at)
     return topic, body[at + properties :], number

@@ -5,6 +5,7 @@ from datetime import timedelta
 from raftnow.firmware.home.gateway import (
     FAILED,
     FAR_CHANNEL,
+    NEEDED,
     NO_BROKER,
     NO_ROUTER,
     REFUSED,
@@ -33,6 +34,11 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
         NO_ROUTER: (
             "no board finds the Wi-Fi %(wifi)s" % home,
             "is the router on, near a board, and at 2.4 GHz? Is the name right in cluster.toml?",
+        ),
+        NEEDED: (
+            "node %d did not find the Wi-Fi %s at once, and the majority cannot spare it for longer"
+            % (server, home["wifi"]),
+            "switch on the missing nodes, and check that the router is on, on channel %d" % channel,
         ),
         FAR_CHANNEL: (
             "the router is on channel %d, and the cluster on another one" % number,

@@ -68,7 +68,7 @@ part = gateway.Gateway(driver, settings, None)
 each = used() - before
 from raftnow.firmware.home.entities import Home  # noqa: E402
 
-home = Home(driver, settings, Broker())
+home = Home(driver, settings, Broker(), gateway.Writer(driver))
 for _ in range(_TURNS):
     driver.now += 10
     home.turn(driver.now)

@@ -5,6 +5,7 @@ import pytest
 from raftnow.firmware.home.gateway import (
     FAILED,
     FAR_CHANNEL,
+    NEEDED,
     NO_BROKER,
     NO_ROUTER,
     REFUSED,
@@ -31,6 +32,7 @@ def test_which_board_serves_the_broker_and_since_when():
         (NO_ROUTER, 201, "finds the Wi-Fi Home"),
         (NO_ROUTER, 202, "refuses the password of the Wi-Fi Home"),
         (NO_ROUTER, 5, "refuses the boards: Wi-Fi's reason 5"),
+        (NEEDED, 0, "the majority cannot spare it"),
         (FAR_CHANNEL, 11, "on channel 11"),
         (NO_BROKER, 0, "10.0.0.5 does not answer"),
         (REFUSED, 0x87, "refuses the user 'me'"),

@@ -8,6 +8,18 @@ _TAKEN_OVER = 0x8E
 _NOT_FOUND = 201
 _SCAN_MS = 120  # on each channel
 _JOIN_MS = 700
+_MALFORMED = 0x81
+_KEEP_ALIVE_TIMEOUT = 0x8D
+
+
+def is_legal_topic(topic: str) -> bool:
+    """Mosquitto's rule for PUBLISH: no wildcards, control characters or Unicode noncharacters."""
+    for code in map(ord, topic):
+        if code < 0x20 or 0x7F <= code <= 0x9F or 0xFDD0 <= code <= 0xFDEF:
+            return False
+        if code & 0xFFFF >= 0xFFFE or chr(code) in "+#":
+            return False
+    return True
 
 
 class Router:
@@ -64,9 +76,11 @@ class Router:
 
 class Broker:
     """`kept`: {topic: text} that is retained; `reason`: why it lets nobody in, 0: it does;
-    `refusal`: why the router does not."""
+    `refusal`: why the router does not; `clock()`: ms."""
 
-    def __init__(self):
+    def __init__(self, clock):
+        self.clock = clock
+        self.disconnects = []  # the reason of each connection that it ended for a client's fault
         self.has_router = True
         self.channel = 1
         self.refusal = 0
@@ -89,9 +103,22 @@ class Broker:
         if self.served_by is not None:
             self.served_by.deliver(2, *self._asked[-1])
 
+    def unacknowledged(self) -> int:
+        return len(self._asked)
+
     def in_hand(self):
         """How many changes the board has read, and has not acknowledged."""
         return len(self._asked) - self.served_by.count_unread(b"/set")
+
+    def disconnect(self, reason: int) -> None:
+        self.disconnects.append(reason)
+        self.served_by.say(0xE0, bytes([reason]))
+        self.served_by = None
+
+    def check_keep_alive(self, stream: "_Stream") -> None:
+        """MQTT 5, 3.1.2.10: only packets from the client count."""
+        if stream is self.served_by and self.clock() - stream.sent_ms > stream.keep_alive_s * 1500:
+            self.disconnect(_KEEP_ALIVE_TIMEOUT)
 
     def let_in(self, stream):
         if self.reason:
@@ -105,7 +132,9 @@ class Broker:
             stream.deliver(2, *asked)
 
     def hear(self, stream, kind, body):
+        stream.sent_ms = self.clock()
         if kind == 0x10:
+            stream.keep_alive_s = unpack_from(">H", body, 8)[0]
             self.let_in(stream)
         elif stream is not self.served_by:
             return
@@ -117,6 +146,9 @@ class Broker:
         elif kind & 0xF0 == 0x30:
             size = unpack_from(">H", body)[0]
             topic, text = str(body[2 : 2 + size], "utf-8"), str(body[3 + size :], "utf-8")
+            if not is_legal_topic(topic):
+                self.disconnect(_MALFORMED)
+                return
             self.said.append((topic, text))
             if kind & 1 and text:
                 self.kept[topic] = text
@@ -131,13 +163,19 @@ class Broker:
 class _Stream:
     def __init__(self, broker):
         self._broker = broker
+        self.sent_ms = self.keep_alive_s = 0
+        self.is_stalled = False  # the broker reads nothing, and the socket's buffer is full
         self._to_board = b""
         self._to_broker = b""
         self._unpinged = 0  # bytes that a chip's Wi-Fi may have to keep
 
     def say(self, kind, body):
-        assert len(body) < 128
-        self._to_board += bytes([kind, len(body)]) + body
+        size = len(body)
+        length = [size] if size < 128 else [size & 127 | 128, size >> 7]
+        self.send_raw(bytes([kind] + length) + body)
+
+    def send_raw(self, data: bytes) -> None:
+        self._to_board += data
 
     def deliver(self, flags, number, topic, text):
         data = topic.encode()
@@ -152,10 +190,13 @@ class _Stream:
 
     def read(self):
         """Packets come in pieces, and many at once."""
+        self._broker.check_keep_alive(self)
         data, self._to_board = self._to_board[:507], self._to_board[507:]
         return data
 
     def write(self, data):
+        if self.is_stalled:
+            return 0
         self._to_broker += data[:500]
         self._unpinged += len(data[:500])
         self._broker.most_at_once = max(self._broker.most_at_once, self._unpinged)

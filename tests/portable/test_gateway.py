@@ -17,10 +17,10 @@ HOME = {"wifi": "Home", "broker": "10.0.0.5", "things": {"lamp": {"component": "
 class House(Testbed):
     """Boards in reach of a router, behind which there is a broker."""
 
-    def __init__(self, n=3, turn_ms=5):
-        super().__init__(n, home=HOME)
+    def __init__(self, n=3, turn_ms=5, **settings):
+        super().__init__(n, home=HOME, **settings)
         self.turn_ms = turn_ms
-        self.broker = Broker()
+        self.broker = Broker(lambda: self.now_ms)
         self.routers = {}
         for number in self.boards:
             self.routers[number] = Router(self.broker, lambda: self.now_ms)
@@ -57,7 +57,7 @@ class House(Testbed):
 
     def named(self):
         """Number of the board that is to serve."""
-        return self.leader().raft.sessions.shared[4]
+        return self.leader().raft.sessions.shared[4] & 0xFF
 
     def status(self):
         return read_status(self.leader().driver.gateway.told())
@@ -68,6 +68,17 @@ class House(Testbed):
             return False
         status = self.status()
         return status is not None and status[2] == SERVES
+
+    def kill(self, number: int) -> None:
+        """Cut a node's power. If it is the gateway, the broker notices at once."""
+        if number == self.named() and self.broker.served_by is not None:
+            self.broker.served_by.close()
+        self[number].off()
+
+    def isolate(self, number: int) -> None:
+        """The node loses the cluster, but not the router."""
+        others = [other for other in self.boards if other != number]
+        self.cut = {(number, other) for other in others} | {(other, number) for other in others}
 
     def told(self, topic):
         return self.broker.kept.get("raftnow/demo/" + topic)
@@ -138,8 +149,7 @@ def test_a_board_that_is_cut_off_stops_and_does_not_come_back():
     """The broker still hears it: two would throw each other out for ever."""
     house = House()
     first = house.named()
-    others = [number for number in house.boards if number != first]
-    house.cut = {(first, other) for other in others} | {(other, first) for other in others}
+    house.isolate(first)
     house.until(lambda: house.named() != first and house.served())
     house.run(3000)
     assert not house.routers[first].is_in()
@@ -196,11 +206,10 @@ def test_a_board_whose_program_reads_a_lot_does_not_stand_still():
 
 
 def test_the_cluster_follows_the_router():
-    house = House()
+    house = House(5)
     house.run(10_000)  # after a move, it stays for a while
     house.broker.channel = 6
-    house[house.named()].off()
-    house.broker.served_by.close()
+    house.kill(house.named())
     house.until(lambda: house.served() and house.status()[1] == 6)
     assert {board.driver.channels.home for board in house.on()} == {6}
 
@@ -230,8 +239,7 @@ def test_what_has_gone_goes_at_the_broker_too():
     house.broker.kept["raftnow/demo/database/2"] = "on"
     house.broker.kept["raftnow/demo/board/9"] = "{}"
     house.broker.said.clear()
-    house[house.named()].off()
-    house.broker.served_by.close()
+    house.kill(house.named())
     house.until(lambda: house.told("database/old") is None and house.told("board/9") is None)
     house.until(lambda: house.told("database/2") == "0")
     said = [topic for topic, text in house.broker.said if not text]
@@ -245,8 +253,7 @@ def test_what_leaves_at_once_is_small():
     for number in range(50):
         house.broker.kept["raftnow/demo/database/sensor %d" % number] = "told by another cluster"
         house.broker.kept["raftnow/demo/board/%d" % (number + 90)] = "{}"
-    house[house.named()].off()
-    house.broker.served_by.close()
+    house.kill(house.named())
     house.run(60_000)
     gone = [topic for topic in house.broker.kept if "/sensor " in topic or "/board/9" in topic]
     assert not gone and house.told("board/7")
@@ -282,8 +289,7 @@ def test_messages_wait_where_they_take_no_heap():
 def test_changes_that_have_waited_come_one_after_another():
     """Mosquitto 2.0 gives a board that comes back more at once than it asked for."""
     house = House()
-    house[house.named()].off()
-    house.broker.served_by.close()
+    house.kill(house.named())
     for value in range(1, 201):
         house.want(1, str(value))
     most = 0
@@ -340,6 +346,7 @@ def test_settings_say_what_is_wrong():
         values = dict(good)
         values[name] = wrong[name]
         raises(ConfigError, Settings, values, "demo")
+    raises(ConfigError, Settings, good | {"things": {"lamp": {"component": "#"}}}, "demo")
 
 
 def test_a_place_is_set_while_nobody_looks():
