@@ -5,8 +5,11 @@ VENV := build/venv
 BIN := $(VENV)/bin
 RAFTNOW := $(BIN)/raftnow
 RIGS := $(BIN)/python -m rigs
-PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-compile
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
 PYTEST := $(BIN)/python -m pytest -n 4 --dist loadgroup --no-loadscope-reorder
+
+# Container images often set this. Each process that a test starts would compile everything again.
+unexport PYTHONDONTWRITEBYTECODE
 
 # Options, as in `make fuzz RUNS=2000`. ARGS is passed to the command as it is. They are cleared
 # here so that environment variables of the same names have no effect.
@@ -142,7 +145,7 @@ $(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
 	@touch $@
 
 $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
-	$(PIP) --no-build-isolation --requirement $<
+	$(PIP) --no-compile --no-build-isolation --requirement $<
 	@touch $@
 
 build/official: | $(VENV)/base.installed

@@ -5,6 +5,8 @@ wheel and on a board they are ordinary folders. This file also runs on every boa
 browser, so it must not import anything that only a host has.
 """
 
+__version__ = "0.1.0"
+
 try:
     from raftnow import raft  # noqa: F401
 except ImportError:

@@ -27,7 +27,7 @@ def _xor(one, other):
 class aes:  # noqa: N801  its name in MicroPython
     """AES with `key`, in `mode` 1 (ECB) or 2 (CBC, with the 16 bytes `iv`). Raises ValueError."""
 
-    def __init__(self, key, mode, iv=bytes(_BLOCK)):
+    def __init__(self, key, mode, iv: bytes | bytearray = bytes(_BLOCK)):
         if len(key) not in (16, 32) or mode not in (_ECB, _CBC) or len(iv) != _BLOCK:
             raise ValueError("key, mode or iv")
         self._encrypt, self._decrypt = _blocks(bytes(key))

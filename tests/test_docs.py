@@ -8,6 +8,7 @@ import tomllib
 
 import pytest
 
+import raftnow
 from raftnow.collector import protocol
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.raft import wire
@@ -79,9 +80,8 @@ def test_contributing_lists_all_layers_in_their_order():
 
 
 def test_the_changelog_begins_with_this_version_and_its_protocols():
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     newest = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
-    assert newest.startswith(project["version"])
+    assert newest.startswith(raftnow.__version__)
     spoken = "Radio protocol %d, collector protocol %d." % (wire.VERSION, protocol.VERSION)
     assert spoken in newest
 

@@ -6,11 +6,11 @@ Results go to standard output; progress and errors go to standard error. Exit co
 
 import importlib
 import sys
-from typing import Annotated
 
 import typer
 from typer.core import TyperGroup
 
+import raftnow
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.printing import say
 
@@ -93,28 +93,26 @@ app = typer.Typer(
 
 
 @app.callback(invoke_without_command=True)
-def first(
-    context: typer.Context,
-    version: Annotated[
-        bool, typer.Option("--version", help="Show the versions of raftnow and its protocols.")
-    ] = False,
-):
-    if version:
-        from importlib import metadata
-
-        from raftnow.collector import protocol
-        from raftnow.raft import wire
-
-        text = "raftnow %s: radio protocol %d, collector protocol %d"
-        say(text % (metadata.version("raftnow"), wire.VERSION, protocol.VERSION))
-    elif context.invoked_subcommand is None:
+def first(context: typer.Context):
+    if context.invoked_subcommand is None:
         say("\n".join("%-28s %s" % pair for pair in FIRST.items()))
         say("\n'raftnow --help' lists all commands. 'raftnow set --help' explains one of them.")
+
+
+def show_version() -> None:
+    from raftnow.collector import protocol
+    from raftnow.raft import wire
+
+    text = "raftnow %s: radio protocol %d, collector protocol %d"
+    say(text % (raftnow.__version__, wire.VERSION, protocol.VERSION))
 
 
 def main() -> None:
     """Run the command. A UserError becomes one line and exit code 1."""
     sys.stdout.reconfigure(errors="backslashreplace")  # a file on Windows may not take a ✔
+    if sys.argv[1:2] == ["--version"]:  # Typer's parser alone takes 0.2 s to load
+        show_version()
+        return
     try:
         app()
     except UserError as error:
