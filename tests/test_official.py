@@ -22,7 +22,7 @@ SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
 SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ringstore"}
 SLOW |= {"snapshot"}
 # These need files or sockets, which are missing there.
-FILES = {"gateway", "crashes", "own_machine"}
+FILES = {"gateway", "gateway_faults", "crashes", "own_machine"}
 
 # The modules of the simulator that these tests import.
 STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]
