@@ -1,24 +1,19 @@
-"""Skips the tests of the window if Qt or one of its libraries is missing.
+"""Rules for the whole suite: what is skipped, and which tests share a process."""
 
-pytest-qt would then stop all tests. So pyproject.toml keeps it from loading, and we load it here.
-"""
-
+import os
 import signal
 
 import pytest
+
+from tests import needs
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts background jobs like this. The programs that tests start and interrupt would
     # ignore Ctrl-C, too.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-try:
-    import PyQt6.QtWidgets  # noqa: F401
-except ImportError as error:
-    MISSING = str(error)
-else:
-    MISSING = None
-    pytest_plugins = ["pytestqt.plugin"]
+# Without Qt, pytest-qt would stop all tests. So pyproject.toml keeps it from loading by itself.
+pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt.plugin"]
 
 
 def pytest_collection_modifyitems(items):
@@ -30,8 +25,28 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
 
-def pytest_report_header():
-    return ["the window's tests are skipped: %s" % MISSING] if MISSING else []
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    for marker in item.iter_markers("needs"):
+        needs.skip_without(*marker.args)
+
+
+def _fail_if_skipped_in_ci(report):
+    """CI has everything installed, so a skip there is a test that no longer runs."""
+    if report.skipped and os.environ.get("CI") and not hasattr(report, "wasxfail"):
+        report.outcome = "failed"
+        report.longrepr = "no test may be skipped in CI. %s" % report.longrepr[2]
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    return _fail_if_skipped_in_ci((yield))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report():
+    return _fail_if_skipped_in_ci((yield))
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -80,6 +80,7 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 
 @pytest.mark.parametrize("words", LOOKS)
 @pytest.mark.parametrize("why", ["serves 4 programs already", "wrong key", "only another cluster"])
+@pytest.mark.slow
 def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch, words, why):
     if words != "status":  # it looks for a shorter time than a silent collector has
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
@@ -239,9 +240,9 @@ def test_without_a_board_there_is_no_empty_table(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("is_there", [True, False])
+@pytest.mark.needs("qt")
 def test_a_screen_that_does_not_answer_is_not_used(monkeypatch, capsys, is_there):
     """Qt would end the program, or wait for ever."""
-    pytest.importorskip("PyQt6.QtWidgets", exc_type=ImportError)
     monkeypatch.delenv("WAYLAND_DISPLAY", raising=False)
     monkeypatch.delenv("QT_QPA_PLATFORM", raising=False)
     monkeypatch.setattr(view, "SCREEN_S", 1)

@@ -150,6 +150,7 @@ def test_no_file_names_a_machine_or_a_package_host():
         assert found is None, (name, found)
 
 
+@pytest.mark.slow
 def test_the_site_is_made_and_loads_nothing_from_elsewhere():
     done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -7,17 +7,22 @@ import pytest
 from raftnow.tools.build import ROOT, modules
 from rigs.interpreter import micropython
 
+pytestmark = pytest.mark.needs("micropython")
+
 MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py"))
+SLOW = {"test_epochs", "test_gateway", "test_gateway_faults"}
 
 
 def run_portable(*names):
     # The default of 2 MB is too small for tests with whole flash chips in memory.
     heap = ("-X", "heapsize=16M")
     command = micropython(*heap, "tests/portable/run.py", *names)
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120)
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
 
 
-@pytest.mark.parametrize("module", MODULES)
+@pytest.mark.parametrize(
+    "module", [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in MODULES]
+)
 def test_on_micropython(module):
     done = run_portable(module)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -13,6 +13,8 @@ from raftnow.tools.boards.firmware import BLANK
 from rigs.ram.interpreter import OfficialInterpreter, ProgramError, with_firmware
 from tests.test_micropython import MODULES, ROOT
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+
 WRAP_MS = 1 << 30
 LEAD_MS = 1000  # before the wrap
 HEAP_BYTES = 4 << 20  # enough for tests with whole flash chips in memory

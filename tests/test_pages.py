@@ -62,6 +62,7 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("page", ["try-it", "your-program", "run-a-cluster", "teaching"])
+@pytest.mark.slow
 def test_commands_do_what_the_page_says(page, tmp_path, monkeypatch):
     """They run one after another, with the demo that the page starts."""
     commands = blocks("docs/%s.md" % page)

@@ -374,6 +374,7 @@ def growth(turn, times):
     return held[1] - held[0]
 
 
+@pytest.mark.slow
 def test_a_boards_memory_does_not_grow_with_what_it_hears():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
     testbed.boot(1)
@@ -387,6 +388,7 @@ def test_a_boards_memory_does_not_grow_with_what_it_hears():
     assert growth(turn, 150) < 150 * 20
 
 
+@pytest.mark.slow
 def test_a_pcs_memory_does_not_grow_with_what_it_hears():
     client = Client(CLUSTER, KEY, Rng(1).bytes)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), KEY)

@@ -5,7 +5,11 @@ import subprocess
 import sys
 import tomllib
 
+import pytest
+
 from raftnow.tools.build import ROOT
+
+pytestmark = pytest.mark.slow
 
 STUBS = ROOT / "build" / "stubs"
 WRONG = """\

@@ -9,12 +9,14 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-
-from playwright.sync_api import Browser, Page, sync_playwright
+from typing import TYPE_CHECKING
 
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser, Page
 
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
 QUIET = ("quic", "background-networking", "component-update", "sync", "gpu")
@@ -33,10 +35,13 @@ class NoBrowser(Exception):
 
 
 @contextlib.contextmanager
-def chromium() -> Iterator[Browser]:
+def chromium() -> Iterator["Browser"]:
     """Chromium without a window. Raises NoBrowser."""
     if CHROMIUM is None:
         raise NoBrowser("cannot find Chromium: install it, or set CHROMIUM to its path")
+    # Imported here, because the fast tests are collected without it.
+    from playwright.sync_api import sync_playwright
+
     with sync_playwright() as playwright:
         options = ["--disable-" + one for one in QUIET]
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=options)
@@ -65,7 +70,7 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
         assert process.wait(30) == 0, process.stderr.read()
 
 
-def leader(page: Page, other_than: int = 0) -> int:
+def leader(page: "Page", other_than: int = 0) -> int:
     """Wait until `page` shows a leader; returns its number."""
     page.wait_for_function(
         "old => /^Board [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",

@@ -3,6 +3,7 @@
 import json
 import sys
 
+import pytest
 from rich.console import Console
 
 from raftnow.firmware.radio.airtime import FAR, FARTHEST
@@ -17,6 +18,7 @@ from rigs.bench.goals import judged
 from tests.portable.testbed import Testbed
 
 
+@pytest.mark.slow
 def test_airtime_is_never_below_the_floor_and_follows_from_the_seed():
     result = benchmarks.airtime(6, (3, 5), (0.0, 0.2))
     assert result == benchmarks.airtime(6, (3, 5), (0.0, 0.2))
@@ -55,6 +57,7 @@ def test_failover_takes_an_election_timeout():
     assert 0 <= row["split"] <= 1 and row["deaths"] == 3
 
 
+@pytest.mark.slow
 def test_twenty_boards_in_a_room():
     """Once, votes kept all processors busy for seconds, and learners delayed the writes."""
     result = benchmarks.rooms(20, 3)
@@ -147,6 +150,7 @@ def test_a_jammed_channel_loses_no_committed_writes():
     assert result["rows"][0]["committed"] > 0
 
 
+@pytest.mark.slow
 def test_the_share_of_the_channel_is_kept():
     """However many writes there are. In these two seconds, a burst may use the share of one
     more."""

@@ -5,6 +5,8 @@ import pytest
 from rigs.ram import measure
 from rigs.ram.interpreter import ProgramError
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+
 
 @pytest.fixture(scope="module")
 def simulation():

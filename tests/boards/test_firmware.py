@@ -14,13 +14,10 @@ from raftnow.tools.boards.firmware import firmware_image
 from raftnow.tools.boards.freeze import Interpreter, freeze
 from raftnow.tools.cli import main as cli
 
+pytestmark = pytest.mark.needs("images")
+
 HEADROOM = 64 * 1024  # bytes; one flash page, by which an application can grow at once
 XTENSA = ("ESP32", "ESP32-S2", "ESP32-S3")
-
-pytestmark = pytest.mark.skipif(
-    len(list(images.CACHE.glob("*.bin"))) < len(images.KINDS),
-    reason="no images of MicroPython: set-up could not fetch them",
-)
 
 
 @functools.cache

@@ -33,14 +33,12 @@ from rigs.virtual.cluster import VirtualCluster, free_port
 from tests import flash_bench
 from tests.flash_bench import Bench
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
+
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 ESP32 = images.KINDS["ESP32"]
 DATA_ADDRESSES = (partitions.JOURNAL.address, partitions.JOURNAL.end)  # journal, file system
 STALE = b"old data" * 1024
-
-pytestmark = pytest.mark.skipif(
-    not IMAGE.exists(), reason="no image of MicroPython: set-up could not fetch it"
-)
 
 
 @pytest.fixture

@@ -7,6 +7,8 @@ from raftnow.tools.boards.serial import Board
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.boards import VirtualBoards
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 MACS = {"A": bytes.fromhex("543204aabb01"), "B": bytes.fromhex("543204aabb02")}
 
 

@@ -8,13 +8,11 @@ import pytest
 
 from raftnow.tools.boards import BoardError, images, partitions
 
+pytestmark = pytest.mark.needs("images")
+
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 FOR_C3 = images.CACHE / "ESP32_GENERIC_C3-20251209-v1.27.0.bin"
 ESP32, C3 = images.KINDS["ESP32"], images.KINDS["ESP32-C3"]
-
-pytestmark = pytest.mark.skipif(
-    not IMAGE.exists(), reason="no image of MicroPython: set-up could not fetch it"
-)
 
 
 def test_an_image_can_be_a_file(tmp_path):

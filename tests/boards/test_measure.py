@@ -13,6 +13,8 @@ from raftnow.tools.sim.air import airtime_us
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 ERASE_US = 20_000
 
 

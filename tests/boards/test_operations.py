@@ -308,6 +308,8 @@ def write_and_read(demo):
     assert "board" in watched.stdout and not watched.stderr, watched
 
 
+@pytest.mark.slow
+@pytest.mark.needs("micropython")
 def test_backup_destroy_restore(tmp_path):
     """A backup of one cluster is restored on another."""
     lives = []
@@ -368,6 +370,8 @@ def test_only_the_board_with_the_newest_log_goes_on(tmp_path):
     assert not (tmp_path / "file").exists(), "no generation was used up"
 
 
+@pytest.mark.slow
+@pytest.mark.needs("micropython")
 def test_a_cluster_goes_on_without_its_majority():
     """Three of five boards are off; the other two go on; then the three come back."""
     with VirtualCluster("recovery", 5) as demo:

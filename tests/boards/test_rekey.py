@@ -13,6 +13,8 @@ from raftnow.tools.boards import BoardError
 from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 
 class Writer(threading.Thread):
     """A program that writes all the time. Nobody gives it the new key."""

@@ -19,6 +19,8 @@ from raftnow.tools.boards.serial import Board, BoardError
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoards
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 MPREMOTE = Path(sys.executable).parent / "mpremote"
 UP = "node 1, up"
 

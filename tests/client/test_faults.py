@@ -122,6 +122,8 @@ with Link.to(Cluster.load(sys.argv[1])) as link:
 """
 
 
+@pytest.mark.slow
+@pytest.mark.needs("micropython")
 def test_a_mute_leader_is_replaced_and_recovers_without_the_pc():
     with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
         old = link.wait_leader(10)

@@ -3,8 +3,12 @@
 import time
 from dataclasses import replace
 
+import pytest
+
 from raftnow.host_ui.client.link import LinkError
 from raftnow.tools.demo.bugs import BrokenDemo
+
+pytestmark = pytest.mark.slow
 
 
 def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):

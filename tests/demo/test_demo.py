@@ -91,6 +91,7 @@ def test_only_a_holder_of_the_key_can_switch_boards(demo):
     assert [board.boots for board in demo.world.boards.values()] == boots
 
 
+@pytest.mark.slow
 def test_a_pc_waits_while_the_boards_stand_still(demo):
     """In slow motion or while the boards are paused, a PC must not report them as silent."""
     with Link.to(demo.cluster) as link:
@@ -111,6 +112,7 @@ def test_a_pc_waits_while_the_boards_stand_still(demo):
         assert not client.codec.drops["tag"] and link.leader() == leader
 
 
+@pytest.mark.slow
 def test_all_boards_get_a_program_by_radio_and_go_back_by_themselves(demo, tmp_path):
     file = ["--cluster", str(demo.cluster.path)]
     lamp, bad = tmp_path / "lamp.py", tmp_path / "bad.py"

@@ -1,7 +1,5 @@
 """Simulated boards use a real MQTT broker."""
 
-import shutil
-
 import pytest
 
 from raftnow.host_ui.client.link import Link
@@ -11,11 +9,11 @@ from raftnow.tools.demo.home import home_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.home import Broker, Person
 
-HAS_BROKER = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
 WAIT_S = 30
 
 
-@pytest.mark.skipif(not HAS_BROKER, reason="needs the broker mosquitto")
+@pytest.mark.slow
+@pytest.mark.needs("broker")
 def test_another_board_serves_when_one_loses_its_power(tmp_path):
     broker = Broker(tmp_path)
     home = broker.settings(lamp={"component": "switch"})

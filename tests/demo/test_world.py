@@ -83,6 +83,7 @@ def test_a_board_that_fails_starts_again():
     assert world.boards[leader].alive and world.leader()
 
 
+@pytest.mark.slow
 def test_its_memory_does_not_grow():
     """Else the demo would end after some days."""
     world, _ = lives()

@@ -10,6 +10,8 @@ from raftnow.host_ui.watch import PUMP_S, Watch
 from raftnow.tools.cli.main import app
 from raftnow.tools.demo import bugs
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("name", bugs.BUGS)
 def test_a_bug_in_one_board_is_noticed_live_and_in_the_recording(name, tmp_path):

@@ -3,12 +3,12 @@
 import pytest
 
 from rigs.docs import browsing
+from tests import needs
 
 
 @pytest.fixture(scope="module")
 def chromium():
-    if browsing.CHROMIUM is None:
-        pytest.skip("needs chromium")
+    needs.skip_without("browser")
     with browsing.chromium() as chromium:
         yield chromium
 

@@ -13,9 +13,9 @@ from rigs.virtual.boards import VirtualBoards
 from tests import flash_bench
 from tests.flash_bench import Bench
 from tests.page.browser import served
+from tests.page.web_serial import OWN_USB, WebSerial
 
-pytest.importorskip("aiohttp")
-from tests.page.web_serial import OWN_USB, WebSerial  # noqa: E402
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
 
 ESP32 = images.KINDS["ESP32"]
 PROGRAM = """
@@ -31,10 +31,6 @@ async def main(cluster):
             await asyncio.sleep(0.1)
     print("all three are here")
 """
-
-pytestmark = pytest.mark.skipif(
-    not images.is_here(ESP32), reason="no image of MicroPython: set-up could not fetch it"
-)
 
 
 @pytest.fixture(scope="module")

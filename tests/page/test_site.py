@@ -8,6 +8,8 @@ from rigs.docs import demo_page
 from rigs.docs.browsing import leader
 from tests.page.browser import served
 
+pytestmark = pytest.mark.slow
+
 MB_MAX = 8
 
 

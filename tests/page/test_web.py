@@ -5,16 +5,15 @@ import asyncio
 import base64
 
 import pytest
+from aiohttp import WSServerHandshakeError
+from aiohttp.test_utils import TestClient, TestServer
 
+from raftnow.host_ui import web as pages
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.demo.demo import Demo
 from rigs.docs.browsing import free_port, leader, serving
 from tests.fake_cluster import FakeCluster
 from tests.model.test_recording import Named
-
-pages = pytest.importorskip("host_ui.web", reason="needs aiohttp", exc_type=ImportError)
-from aiohttp import WSServerHandshakeError  # noqa: E402
-from aiohttp.test_utils import TestClient, TestServer  # noqa: E402
 
 
 def browsed(script, password=""):
@@ -129,6 +128,7 @@ def test_pages_are_few(monkeypatch):
     browsed(script)
 
 
+@pytest.mark.slow
 def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
     port = free_port()
     away = page.get_by_text("does not answer")
@@ -152,6 +152,7 @@ def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
             assert leader(page) == second
 
 
+@pytest.mark.slow
 def test_switches_for_a_tablet_are_chosen_and_named(page, tmp_path):
     with Demo(file=tmp_path / "cluster.toml") as demo, Link.to(demo.cluster) as link:
         with serving(demo.cluster.path, free_port()) as address:

@@ -7,15 +7,11 @@ from rigs.virtual.boards import VirtualBoards
 from tests import flash_bench
 from tests.flash_bench import Bench
 from tests.page.browser import served
+from tests.page.web_serial import CH340, CP2102, WebSerial
 
-pytest.importorskip("aiohttp")
-from tests.page.web_serial import CH340, CP2102, WebSerial  # noqa: E402
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
-
-pytestmark = pytest.mark.skipif(
-    not IMAGE.exists(), reason="no image of MicroPython: set-up could not fetch it"
-)
 
 
 @pytest.fixture

@@ -240,6 +240,7 @@ def test_caught_a_snapshot_with_entries_that_are_not_committed(monkeypatch):
     caught_in_a_swarm("state machine safety", small_logs, 3)
 
 
+@pytest.mark.slow
 def test_caught_a_snapshot_that_lacks_values(monkeypatch):
     restore = Database.restore
 

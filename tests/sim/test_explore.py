@@ -55,6 +55,7 @@ def test_a_small_exploration_is_complete():
     assert result["ok"] and result["complete"] and result["states"] > 50
 
 
+@pytest.mark.slow
 def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
     """A vote is not saved. That shows only after a vote, a power cut, and a request of a second
     candidate in the same term."""
@@ -88,6 +89,7 @@ def test_caught_voting_twice(monkeypatch):
     caught("election safety", {"timeout": 2})
 
 
+@pytest.mark.slow
 def test_caught_deleting_without_a_conflict(monkeypatch):
     def take_over(raft, index, entries):
         if raft.log.last_index > index:
@@ -127,6 +129,7 @@ def match(one, other):
 
 
 @pytest.mark.parametrize("free", [12, FREE_IN_APPEND], ids=["small frames", "frames"])
+@pytest.mark.slow
 def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
     """With small frames, a repair takes several; only the last one asks for an answer."""
     monkeypatch.setattr(replication, "FREE_IN_APPEND", free)

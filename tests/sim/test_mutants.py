@@ -79,6 +79,7 @@ def test_each_killer_must_notice(given):
     assert "first_start: DID NOT NOTICE" in lines[0] and result["mutants"] == 1
 
 
+@pytest.mark.slow
 def test_a_mutant_that_hangs_is_noticed(given, monkeypatch):
     monkeypatch.setattr(campaign, "LIMIT_S", 5)
     given(HEAD % ("endless", "stale_tail") + ENDLESS)

@@ -40,6 +40,7 @@ def played(text, tmp_path):
     return Scenario(path).played()
 
 
+@pytest.mark.slow
 def test_a_failing_seed_becomes_a_short_scenario_that_breaks_the_same(
     votes_for_any_log, monkeypatch, tmp_path
 ):

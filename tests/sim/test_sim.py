@@ -63,6 +63,7 @@ def test_a_seed_gives_the_same_run_in_any_process():
 
 
 @pytest.mark.parametrize("boards,runs", [(1, 10), (2, 10), (3, 10)])
+@pytest.mark.slow
 def test_no_violation(boards, runs):
     result = fuzz(runs, boards, 15, first_seed=100)
     assert result["ok"], result
@@ -105,11 +106,13 @@ def test_the_end_of_a_run_waits_until_all_logs_are_equal():
     assert run(930000512, 7, 30)["ok"]
 
 
+@pytest.mark.slow
 def test_a_leader_may_send_a_heartbeat_for_each_read():
     """Here, clients read 44 times in a second, each time at another moment."""
     assert run(940000559, 7, 30)["ok"]
 
 
+@pytest.mark.slow
 def test_a_board_may_answer_each_frame_of_its_leader():
     """Here, one board waits for its snapshot while the leader repairs the logs of five others."""
     assert run(980002394, 7, 30)["ok"]

@@ -12,6 +12,8 @@ from raftnow.tools.build import ROOT, modules, start_files
 from rigs.virtual.cluster import VirtualCluster
 from tests.virtual.test_virtual_boards import eventually
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 EXAMPLES = ROOT / "examples"
 KEPT = {"snapshot_entries": 4, "keep_entries": 1}
 # Printed on the console, as a test cannot read a fake pin.

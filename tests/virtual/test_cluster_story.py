@@ -29,6 +29,8 @@ from raftnow.tools.sim.memory_flash import MemoryFlash
 from rigs.virtual import nor
 from rigs.virtual.cluster import VirtualCluster
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
 

@@ -17,6 +17,8 @@ from raftnow.raft.message import APPEND, ORDER, ORDER_MOVE
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.cluster import VirtualCluster, free_port
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 KEY = b"a key of the tests, 32 bytes...."
 DISCOVERY_KEY = KeyRing(KEY).discovery_key(0)
 ROUTER = {"ssid": "home", "key": "eight letters", "channel": 1}

@@ -4,6 +4,8 @@ import pytest
 
 from rigs.virtual.boards import VirtualBoards
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 HEAP_RATIO = 3  # as in rigs/virtual/fakes/_chip.py
 RADIO = (
     "import network, espnow, time, errno, machine, esp32",

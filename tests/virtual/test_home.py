@@ -1,7 +1,5 @@
 """Virtual boards serve a real MQTT broker, even if boards or the broker restart."""
 
-import shutil
-
 import pytest
 
 from raftnow.host_ui.client.link import Link
@@ -10,8 +8,8 @@ from raftnow.tools.boards import status
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.home import Broker, Person, until
 
-HAS_BROKER = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
-pytestmark = pytest.mark.skipif(not HAS_BROKER, reason="needs the broker mosquitto")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "broker")]
+
 WAIT_S = 30
 
 

@@ -10,6 +10,8 @@ from raftnow.tools.boards.serial import Board
 from raftnow.tools.build import FOLDERS, ROOT, modules
 from rigs.virtual.cluster import VirtualCluster
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 NODES = (1, 2, 3)
 
 

@@ -18,6 +18,8 @@ from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.virtual.test_virtual_boards import eventually
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 FIRST = """
 import asyncio
 async def main(cluster):

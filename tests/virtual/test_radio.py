@@ -17,6 +17,8 @@ from rigs.virtual import airlink
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 FRAME = "f=memoryview(bytes(40))"
 LONG = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
 

@@ -12,6 +12,8 @@ from raftnow.tools.build import ROOT, compiled, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
 from rigs.virtual.cluster import free_port
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 FILL = """
 n = 0
 for size in (65536, 4096, 100):

@@ -9,15 +9,18 @@ from raftnow.host_ui.client.requests import DONE
 from raftnow.tools.build import ROOT
 from rigs.virtual.cluster import VirtualCluster
 from tests.broken import ENTRIES_ARE_KEPT, without
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.needs("micropython")
 
 WRITES = 40  # each to its own key, so that a lost one is noticed
-WAIT_S = 120  # only a failing test waits this long
 
 
 def test_acknowledged_writes_survive_failover_and_a_power_cut():
     assert lost_writes(ROOT) == [0]
 
 
+@pytest.mark.slow
 def test_firmware_that_saves_no_entries_loses_every_write(tmp_path):
     assert lost_writes(without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path)) == [WRITES]
 

@@ -17,6 +17,8 @@ from tests.broken import ENTRIES_ARE_KEPT, without
 POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
 
 
+@pytest.mark.slow
+@pytest.mark.needs("micropython")
 def test_a_short_soak(monkeypatch):
     """Each kind of fault works, and the history is saved."""
     faults = sorted(set(FAULTS))
@@ -34,6 +36,8 @@ def test_a_short_soak(monkeypatch):
     assert sum(" final " in line for line in lines) >= 7
 
 
+@pytest.mark.slow
+@pytest.mark.needs("micropython")
 def test_the_soak_finds_boards_that_forget_their_log(tmp_path, monkeypatch):
     root = without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path)
     monkeypatch.setattr(soak, "schedule", lambda *_: POWER_CUT)

@@ -20,6 +20,8 @@ import pytest
 from raftnow.tools.build import ROOT
 from rigs.virtual.boards import VirtualBoards
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 TRANSCRIPTS = sorted((ROOT / "tests" / "golden").glob("*.txt"))
 MAC = "100100c40a25"  # of most
 PAUSE_S = 0.04  # a frame is shorter on the air

@@ -19,6 +19,8 @@ from rigs.virtual import image, nor
 from rigs.virtual.boards import VirtualBoardError, VirtualBoards
 from tests.virtual.test_fakes import HEAP_RATIO
 
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
 RADIO = """
 import espnow, network, time
 network.WLAN(network.STA_IF).active(True)

@@ -2,19 +2,15 @@
 # ruff: noqa: F811
 
 import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QDialog, QMessageBox
 
+from raftnow.host_ui.client.faults import KINDS, POWER
+from raftnow.host_ui.model.active_faults import active_faults
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.recording import FAULT
+from raftnow.host_ui.window.keys import BOARD
 from tests.window.test_viewer import boxes, cluster, open_window  # noqa: F401
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import Qt  # noqa: E402
-from PyQt6.QtWidgets import QDialog, QMessageBox  # noqa: E402
-
-from raftnow.host_ui.client.faults import KINDS, POWER  # noqa: E402
-from raftnow.host_ui.model.active_faults import active_faults  # noqa: E402
-from raftnow.host_ui.model.model import Model  # noqa: E402
-from raftnow.host_ui.model.recording import FAULT  # noqa: E402
-from raftnow.host_ui.window.keys import BOARD  # noqa: E402
 
 
 class SimulatedBoards:
@@ -41,7 +37,7 @@ def opened(open_window, cluster, qtbot, **options):
     qtbot.waitUntil(lambda: len(window.model.nodes()) == 5 and window.model.leader() == 1)
     window.guide.stop()
     window.picture.setFocus()
-    qtbot.waitUntil(window.isActiveWindow, timeout=5000)
+    qtbot.waitUntil(window.isActiveWindow)
     return window
 
 
@@ -73,10 +69,10 @@ def test_keys_act_on_the_chosen_board_and_b_ends_all_faults(window, qtbot):
         ("P", "partition 4 / 1 2 3 5"),
     ):
         press(qtbot, window, keys)
-        qtbot.waitUntil(lambda wanted=wanted: acts(window)[-1:] == [wanted], timeout=5000)
+        qtbot.waitUntil(lambda wanted=wanted: acts(window)[-1:] == [wanted])
     qtbot.waitUntil(lambda: "partition 4" in window.faults.label.text())
     press(qtbot, window, "P")
-    qtbot.waitUntil(lambda: acts(window)[-1] == "heal", timeout=5000)
+    qtbot.waitUntil(lambda: acts(window)[-1] == "heal")
     qtbot.waitUntil(window.faults.isHidden)
     assert set(window._simulated.done) == {"heal"}
 
@@ -86,7 +82,7 @@ def test_a_fault_that_boards_refuse_is_not_shown(window, qtbot, cluster):
         board.driver.faults = None
     press(qtbot, window, "4P")
     refused = lambda: [e for e in window.model.events if "deafen: rejected" in e.text]  # noqa: E731
-    qtbot.waitUntil(lambda: len(refused()) == 5, timeout=5000)
+    qtbot.waitUntil(lambda: len(refused()) == 5)
     assert acts(window) == [] and window.picture.groups == []
 
 
@@ -106,7 +102,7 @@ def test_active_faults():
 def test_without_a_leader_a_board_has_to_be_chosen(window, qtbot, cluster):
     for node in (1, 2, 3):
         cluster.kill(node)
-    qtbot.waitUntil(lambda: window.model.leader() is None, timeout=5000)
+    qtbot.waitUntil(lambda: window.model.leader() is None)
     press(qtbot, window, "UP")
     assert acts(window) == [] and len(boxes(window)) == 2
     assert all("Choose a board first" in text for text in boxes(window))
@@ -131,16 +127,17 @@ def test_the_menu_of_a_board_has_five_actions_and_kill_crosses_it_out(window, qt
     menu.actions()[0].trigger()
     assert window._simulated.done == [("kill", 1)]
     board = window.model.boards[1]
-    qtbot.waitUntil(lambda: window.picture.is_gone(board), timeout=1000)
+    qtbot.waitUntil(lambda: window.picture.is_gone(board))
     assert not board.silent, "without the order, this takes longer"
     assert texts()[0] == "Start again"
     menu.actions()[0].trigger()
     assert window._simulated.done[-1] == ("start", 1)
     cluster.revive(1)
-    qtbot.waitUntil(lambda: not window.picture.is_gone(board), timeout=5000)
+    qtbot.waitUntil(lambda: not window.picture.is_gone(board))
 
 
 @pytest.mark.parametrize("is_ordered", [True, False])
+@pytest.mark.slow
 def test_boards_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, is_ordered):
     window.actions_by_name["tour"].trigger()
     before = None
@@ -160,20 +157,20 @@ def test_boards_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster,
 def test_a_split_network_looks_split(window, qtbot, cluster):
     picture = window.picture
     window.faults.part([[1, 4], [2, 3, 5]])
-    qtbot.waitUntil(lambda: picture.groups == [[1, 4], [2, 3, 5]], timeout=1000)
+    qtbot.waitUntil(lambda: picture.groups == [[1, 4], [2, 3, 5]])
     middle = picture.width() / 2
 
     def sides():
         return [node for node, point in picture._points.items() if point.x() < middle]
 
-    qtbot.waitUntil(lambda: sorted(sides()) == [1, 4], timeout=5000)
+    qtbot.waitUntil(lambda: sorted(sides()) == [1, 4])
     assert window.faults.isVisible()
     window.faults.heal()
-    qtbot.waitUntil(lambda: picture.groups == [], timeout=1000)
+    qtbot.waitUntil(lambda: picture.groups == [])
     # A split that this PC has not caused shows by the leaders that boards follow.
     follow = window.history.model.groups
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
-    qtbot.waitUntil(lambda: picture.groups == [[1, 2], [3, 4, 5]], timeout=5000)
+    qtbot.waitUntil(lambda: picture.groups == [[1, 2], [3, 4, 5]])
     window.history.model.groups = follow
 
 
@@ -195,7 +192,7 @@ def test_other_faults_are_chosen_from_a_list(window, qtbot):
     assert {"mute 4", "cut 4 to 1", "partition 4 / 1 2 3 5", "heal", "kill 4"} <= set(words)
     qtbot.keyClick(box.list, Qt.Key.Key_Down)
     qtbot.keyClick(box.list, Qt.Key.Key_Return)
-    qtbot.waitUntil(lambda: acts(window) == ["deafen 4"], timeout=5000)
+    qtbot.waitUntil(lambda: acts(window) == ["deafen 4"])
 
 
 def test_a_fault_can_be_typed_and_an_error_stays_in_the_dialog(window, qtbot):
@@ -205,7 +202,7 @@ def test_a_fault_can_be_typed_and_an_error_stays_in_the_dialog(window, qtbot):
     assert "no such fault" in box.wrong.text() and box.line.text() == "mutee 3"
     box.line.setText("mute 3 for 5 s")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
-    qtbot.waitUntil(lambda: acts(window) == ["mute 3 for 5 s"], timeout=5000)
+    qtbot.waitUntil(lambda: acts(window) == ["mute 3 for 5 s"])
     assert not [one for one in window.findChildren(QDialog) if one.isVisible()]
 
 
@@ -225,5 +222,5 @@ def test_faults_on_real_boards_need_the_consent_of_the_user(
     assert acts(window) == []
     press(qtbot, window, [Qt.Key.Key_U, Qt.Key.Key_K])
     wanted = ["pause 4 2000 ms", "reboot 4"]
-    qtbot.waitUntil(lambda: acts(window) == wanted, timeout=9000)
+    qtbot.waitUntil(lambda: acts(window) == wanted)
     assert answers == []

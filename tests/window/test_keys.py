@@ -1,19 +1,15 @@
 """Every key in the list changes what its line says."""
 
 import pytest
+from PyQt6.QtGui import QKeySequence
+from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
 
-from tests.window import test_faults  # first: it sees to it that Qt is there, or skips
+from raftnow.host_ui.client.link import clock_ms
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.keys import PANELS
+from tests.window import test_faults
 from tests.window.test_faults import acts
 from tests.window.test_viewer import boxes, cluster, open_window  # noqa: F401
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtGui import QKeySequence  # noqa: E402
-from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog  # noqa: E402
-
-from raftnow.host_ui.client.link import clock_ms  # noqa: E402
-from raftnow.host_ui.window import theme  # noqa: E402
-from raftnow.host_ui.window.keys import PANELS  # noqa: E402
 
 
 def at(window):
@@ -88,9 +84,9 @@ def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, mo
     assert len(shortcuts) == len(set(shortcuts)), "Qt ignores a key with two actions"
     for name, key in sorted(rows, key=lambda row: row[0] == "quit"):
         prepare(window, name)
-        qtbot.waitUntil(window.isActiveWindow, timeout=5000)
+        qtbot.waitUntil(window.isActiveWindow)
         # The last key may have stopped the leader. On a busy computer, boards may be silent, too.
-        qtbot.waitUntil(lambda: window.history.model.leader() is not None, timeout=5000)
+        qtbot.waitUntil(lambda: window.history.model.leader() is not None)
         before = CHANGES[name](window)
         pressed = QKeySequence(key)[0]
         qtbot.keyClick(window, pressed.key(), pressed.keyboardModifiers())

@@ -2,18 +2,14 @@
 # ruff: noqa: F811
 
 import pytest
+from PyQt6.QtCore import Qt
 
-from tests.window.test_viewer import cluster, open_window  # noqa: F401  first: Qt is there, or skips
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import Qt  # noqa: E402
-
-from raftnow.host_ui.model.lessons import LESSONS  # noqa: E402
-from raftnow.host_ui.window.keys import LESSON  # noqa: E402
-from raftnow.host_ui.window.window import Window  # noqa: E402
-from raftnow.raft.message import LEADER  # noqa: E402
-from raftnow.tools.sim.scenario import Scenario, found, perform  # noqa: E402
+from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.host_ui.window.keys import LESSON
+from raftnow.host_ui.window.window import Window
+from raftnow.raft.message import LEADER
+from raftnow.tools.sim.scenario import Scenario, found, perform
+from tests.window.test_viewer import cluster, open_window  # noqa: F401
 
 
 @pytest.mark.parametrize("name", LESSONS)
@@ -26,12 +22,12 @@ def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
     strip, player = window.guide, window.player
     yes, no, following = strip.buttons.values()
     player.change_speed(100)
-    qtbot.waitUntil(lambda: window.focusWidget() is yes, timeout=5000)  # the lesson has paused
+    qtbot.waitUntil(lambda: window.focusWidget() is yes)  # the lesson has paused
     assert story.question in strip.label.text() and yes.isVisible() and not following.isVisible()
     assert len(window.model.boards) >= 3 and story.moral not in strip.label.text()
     height = window.picture.height()
     yes.click()
-    qtbot.waitUntil(lambda: story.moral in strip.label.text(), timeout=5000)
+    qtbot.waitUntil(lambda: story.moral in strip.label.text())
     right = ", as you said" if story.answer == "Yes" else ""
     assert f"<b>{story.answer}</b>{right}." in strip.label.text()
     assert window.model.alarms == 0 and window.picture.height() == height
@@ -45,9 +41,9 @@ def test_lessons_are_in_the_menu_and_lead_to_the_next_one(open_window, cluster, 
     qtbot.waitUntil(first.isVisible)
     assert first.windowTitle() == "Two boards ask for votes at once"
     first.player.change_speed(100)
-    qtbot.waitUntil(lambda: first.focusWidget() is first.guide.buttons["&Yes"], timeout=5000)
+    qtbot.waitUntil(lambda: first.focusWidget() is first.guide.buttons["&Yes"])
     first.activateWindow()
-    qtbot.waitUntil(first.isActiveWindow, timeout=5000)
+    qtbot.waitUntil(first.isActiveWindow)
     for key in (Qt.Key.Key_Tab, Qt.Key.Key_Space):  # from Yes to No
         qtbot.keyClick(first.focusWidget(), key)
     assert first.guide.lesson.guessed == "No" and first.player.playing
@@ -73,5 +69,5 @@ def test_a_story_of_your_own_is_shown_without_a_question(tmp_path, qtbot):
     qtbot.addWidget(window)
     window.show()
     window.player.change_speed(100)
-    qtbot.waitUntil(lambda: window.model.leader() == 2, timeout=5000)
+    qtbot.waitUntil(lambda: window.model.leader() == 2)
     assert window.windowTitle() == "Mine" and not window.guide.buttons["&Yes"].isVisible()

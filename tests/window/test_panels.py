@@ -5,24 +5,20 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
+from PyQt6.QtCore import QPointF, QSettings, Qt
+from PyQt6.QtGui import QFontDatabase
+from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
-from tests.window import test_viewer  # first: it sees to it that Qt is there, or skips
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.model.recording import Writer
+from raftnow.host_ui.model.timeline import Live, load_history
+from raftnow.host_ui.window import events, theme
+from raftnow.host_ui.window.docks import is_seen
+from raftnow.host_ui.window.keys import PANELS
+from raftnow.host_ui.window.preferences import Preferences
+from tests.random_recording import CLUSTER, RandomRecording
+from tests.window import test_viewer
 from tests.window.test_viewer import board_fact, cluster, do, open_window, window  # noqa: F401
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import QPointF, QSettings, Qt  # noqa: E402
-from PyQt6.QtGui import QFontDatabase  # noqa: E402
-from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton  # noqa: E402
-
-from raftnow.host_ui.client.client import HeardFrame  # noqa: E402
-from raftnow.host_ui.model.recording import Writer  # noqa: E402
-from raftnow.host_ui.model.timeline import Live, load_history  # noqa: E402
-from raftnow.host_ui.window import events, theme  # noqa: E402
-from raftnow.host_ui.window.docks import is_seen  # noqa: E402
-from raftnow.host_ui.window.keys import PANELS  # noqa: E402
-from raftnow.host_ui.window.preferences import Preferences  # noqa: E402
-from tests.random_recording import CLUSTER, RandomRecording  # noqa: E402
 
 LEFT = Qt.MouseButton.LeftButton
 
@@ -41,7 +37,7 @@ def open_panels(window):
 
 def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluster, kept):
     one = open_window(cluster.port, cluster.key, preferences=kept())
-    qtbot.waitUntil(lambda: one.model.leader() == 1, timeout=5000)
+    qtbot.waitUntil(lambda: one.model.leader() == 1)
     assert open_panels(one) == {"database"}
     one.docks.buttons[1].click()
     one.docks.show("events")
@@ -68,8 +64,8 @@ def test_damaged_preferences_are_ignored(open_window, cluster, kept):
 def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
     do(window, qtbot, "set", 2, 34)
     window.docks.show("logs")
-    qtbot.waitUntil(lambda: window.logs.columnCount() == 3, timeout=5000)
-    qtbot.waitUntil(lambda: window.logs.item(4, 2).text() == "1", timeout=5000)
+    qtbot.waitUntil(lambda: window.logs.columnCount() == 3)
+    qtbot.waitUntil(lambda: window.logs.item(4, 2).text() == "1")
     assert "set place 2 to 34\ncommitted" in window.logs.item(4, 2).toolTip()
     window.logs.cellClicked.emit(4, 2)
     message = window.frames.heard.message
@@ -100,13 +96,13 @@ def test_a_wrong_filter_says_why_and_changes_nothing(window, qtbot):
     window.docks.docks["frames"].hide()
     window.events.line.setText("node:3")
     rows = window.events.model
-    qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3}, timeout=5000)
+    qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
 
 
 def test_the_health_of_boards_is_also_in_a_recording(window, qtbot, cluster, tmp_path):
     cluster.boards[3].store.years = lambda uptime_s: 1
-    qtbot.waitUntil(lambda: board_fact(window, 3, "flash, years") == "1", timeout=20000)
-    qtbot.waitUntil(lambda: board_fact(window, 3, "program") not in (None, "·"), timeout=5000)
+    qtbot.waitUntil(lambda: board_fact(window, 3, "flash, years") == "1")
+    qtbot.waitUntil(lambda: board_fact(window, 3, "program") not in (None, "·"))
     assert int(board_fact(window, 3, "signal, dBm")) < 0 and board_fact(window, 3, "lost, %") == "0"
     assert int(board_fact(window, 3, "memory, KiB")) > 0
     Writer(tmp_path / "one.raftlog", window.history.written()).close()
@@ -115,7 +111,7 @@ def test_the_health_of_boards_is_also_in_a_recording(window, qtbot, cluster, tmp
 
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     picture = window.picture
-    qtbot.waitUntil(lambda: len(list(picture._moving_marks())) > 5, timeout=5000)
+    qtbot.waitUntil(lambda: len(list(picture._moving_marks())) > 5)
     window.player.toggle()
     qtbot.wait(100)
     free = [p for _, p, _ in picture._moving_marks() if picture.node_at(p) is None]
@@ -165,6 +161,7 @@ def luminance(colour):
 
 
 @pytest.mark.parametrize("panel", [name for name, _, _ in PANELS])
+@pytest.mark.slow
 def test_nothing_is_cut_off_on_a_small_laptop(window, qtbot, panel):
     """No text and no column, apart from texts that wrap, and lists that scroll."""
     window.resize(1366, 768)
@@ -190,6 +187,7 @@ def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
     assert window.height() + title_bar <= room.height() and window.width() < room.width()
 
 
+@pytest.mark.slow
 def test_open_panels_have_enough_room_and_tabs_take_turns(window, qtbot):
     window.resize(1350, 720)
     buttons = dict(zip((name for name, *_ in PANELS), window.docks.buttons, strict=True))
@@ -200,20 +198,21 @@ def test_open_panels_have_enough_room_and_tabs_take_turns(window, qtbot):
 
     for name in ("boards", "logs", "timeline", "events", "frames"):
         buttons[name].click()
-        qtbot.waitUntil(lambda name=name: name in seen(), timeout=5000)
+        qtbot.waitUntil(lambda name=name: name in seen())
         qtbot.wait(300)  # the panels get their sizes
         sizes = seen()
         assert {"database", name} <= sizes.keys()
         assert all(one.width() >= 500 and one.height() >= 150 for one in sizes.values()), sizes
     assert "timeline" in seen() and "events" not in seen()
     buttons["events"].click()  # it is open, but behind another tab
-    qtbot.waitUntil(lambda: "events" in seen() and "frames" not in seen(), timeout=5000)
+    qtbot.waitUntil(lambda: "events" in seen() and "frames" not in seen())
     shown = lambda: {name for name, button in buttons.items() if button.isChecked()}  # noqa: E731
-    qtbot.waitUntil(lambda: shown() == {"database", "timeline", "events"}, timeout=5000)
+    qtbot.waitUntil(lambda: shown() == {"database", "timeline", "events"})
     buttons["events"].click()
-    qtbot.waitUntil(window.docks.docks["events"].isHidden, timeout=5000)
+    qtbot.waitUntil(window.docks.docks["events"].isHidden)
 
 
+@pytest.mark.slow
 def test_light_and_dark_are_two_states(open_window, cluster, kept, monkeypatch):
     def have(scheme):
         hints = SimpleNamespace(colorScheme=lambda: scheme)
@@ -237,15 +236,15 @@ def test_a_new_user_gets_the_tour_and_its_buttons_work(open_window, cluster, qtb
 
     window = open_window(cluster.port, cluster.key, simulated=SimulatedBoards(), greets=True)
     guide = window.guide
-    qtbot.waitUntil(lambda: bool(guide.tour.moral), timeout=10_000)
-    qtbot.waitUntil(lambda: "leads term" in guide.label.text(), timeout=5000)
+    qtbot.waitUntil(lambda: bool(guide.tour.moral))
+    qtbot.waitUntil(lambda: "leads term" in guide.label.text())
     assert not guide.offer.isVisible()
     guide.next.click()
     assert guide.next.text() == "Skip"
-    qtbot.waitUntil(guide.offer.isVisible, timeout=10_000)
+    qtbot.waitUntil(guide.offer.isVisible)
     guide.offer.click()
-    qtbot.waitUntil(lambda: bool(guide.tour.moral), timeout=10_000)
-    qtbot.waitUntil(lambda: guide.next.text() == "Next", timeout=5000)
+    qtbot.waitUntil(lambda: bool(guide.tour.moral))
+    qtbot.waitUntil(lambda: guide.next.text() == "Next")
     guide.end.click()
     assert guide.tour is None and not guide.isVisible()
     window.actions_by_name["tour"].trigger()

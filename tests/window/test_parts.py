@@ -1,14 +1,10 @@
 """What is at the pins of simulated boards: the picture, and the mouse."""
 
 import pytest
+from PyQt6.QtCore import Qt
 
-from tests.window.test_viewer import open_window  # noqa: F401  first: it sees to it that Qt is there, or skips
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import Qt  # noqa: E402
-
-from raftnow.tools.demo.demo import Demo  # noqa: E402
+from raftnow.tools.demo.demo import Demo
+from tests.window.test_viewer import open_window  # noqa: F401
 
 LEFT, SHIFT = Qt.MouseButton.LeftButton, Qt.KeyboardModifier.ShiftModifier
 ALL_PARTS = b"""
@@ -30,7 +26,7 @@ async def main(cluster):
 def window(open_window, tmp_path, qtbot):  # noqa: F811
     with Demo(3, program={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo.cluster.port, demo.cluster.key, name="demo")
-        qtbot.waitUntil(lambda: len(places(window)) == 18, timeout=10_000)
+        qtbot.waitUntil(lambda: len(places(window)) == 18)
         qtbot.wait(300)  # the boards move to their places
         yield window
 
@@ -59,35 +55,35 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
         return lit[-1]
 
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lamp, timeout=5000)
-    qtbot.waitUntil(lambda: not lamp(), timeout=5000)
+    qtbot.waitUntil(lamp)
+    qtbot.waitUntil(lambda: not lamp())
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
-    qtbot.waitUntil(lamp, timeout=5000)
+    qtbot.waitUntil(lamp)
     qtbot.wait(500)
     assert lamp() and not shown(window, 1, "lamp", 2, "level")
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lambda: not lamp(), timeout=5000)
+    qtbot.waitUntil(lambda: not lamp())
     window.select(3)
     window.actions_by_name["press"].trigger()
-    qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"), timeout=5000)
+    qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
 
 
 def test_a_board_measures_the_value_of_a_slider(window, qtbot):
     click(window, qtbot, 1, "slider", 34, share=0.25)
-    qtbot.waitUntil(lambda: 0.1 < shown(window, 1, "lamp", 13, "level") < 0.4, timeout=5000)
+    qtbot.waitUntil(lambda: 0.1 < shown(window, 1, "lamp", 13, "level") < 0.4)
     click(window, qtbot, 1, "thermometer", 4, share=0.75)
-    qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40, timeout=5000)
+    qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40)
 
 
 def test_boards_without_power_have_no_parts_and_a_key_slows_time(window, qtbot):
     window.faults.order("kill 1")
-    qtbot.waitUntil(lambda: len(places(window)) == 12, timeout=5000)
+    qtbot.waitUntil(lambda: len(places(window)) == 12)
     window.actions_by_name["still"].trigger()
-    qtbot.waitUntil(lambda: "time is stopped" in window.state.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "time is stopped" in window.state.text())
     since_ms = window.now_ms()
     qtbot.wait(500)
     assert window.now_ms() - since_ms < 200
     window.actions_by_name["still"].trigger()
     window.actions_by_name["slow"].trigger()
-    qtbot.waitUntil(lambda: "slow motion" in window.state.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "slow motion" in window.state.text())
     assert window.model.leader()

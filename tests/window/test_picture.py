@@ -4,22 +4,18 @@ colours."""
 from itertools import combinations
 
 import pytest
+from PyQt6.QtCore import QPointF
+from PyQt6.QtGui import QFontMetricsF, QImage, QPainter
 
-from tests.window.test_viewer import open_window  # noqa: F401  first: it sees to it that Qt is there, or skips
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import QPointF  # noqa: E402
-from PyQt6.QtGui import QFontMetricsF, QImage, QPainter  # noqa: E402
-
-from raftnow.host_ui.model.board_state import BoardState  # noqa: E402
-from raftnow.host_ui.model.events import Mark  # noqa: E402
-from raftnow.host_ui.model.model import Model  # noqa: E402
-from raftnow.host_ui.window import theme  # noqa: E402
-from raftnow.host_ui.window.moving_marks import MARKS_MAX, MOVING_MS, SIGNS, MovingMarks  # noqa: E402
-from raftnow.host_ui.window.picture import Picture  # noqa: E402
-from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, VOTE_REQUEST  # noqa: E402
-from raftnow.tools.demo.demo import Demo  # noqa: E402
+from raftnow.host_ui.model.board_state import BoardState
+from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.moving_marks import MARKS_MAX, MOVING_MS, SIGNS, MovingMarks
+from raftnow.host_ui.window.picture import Picture
+from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, VOTE_REQUEST
+from raftnow.tools.demo.demo import Demo
+from tests.window.test_viewer import open_window  # noqa: F401
 
 
 class Reader(QPainter):
@@ -46,6 +42,7 @@ def written(picture):
 
 @pytest.mark.parametrize("percent", [100, 140])
 @pytest.mark.parametrize("nodes", [5, 20])
+@pytest.mark.slow
 def test_texts_do_not_overlap_and_are_inside_the_picture(
     open_window,  # noqa: F811
     qtbot,
@@ -57,7 +54,7 @@ def test_texts_do_not_overlap_and_are_inside_the_picture(
         window = open_window(demo.cluster.port, demo.cluster.key, demo.cluster.name)
         window._scale(percent)
         window.resize(1366, 768)
-        qtbot.waitUntil(lambda: len(window.model.boards) == nodes, timeout=10000)
+        qtbot.waitUntil(lambda: len(window.model.boards) == nodes)
         qtbot.wait(1000)  # the boards move to their places
         texts = written(window.picture)
         window._scale(100)

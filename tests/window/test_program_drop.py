@@ -1,17 +1,13 @@
 """A program that is dropped on the window runs on all boards."""
 
 import pytest
+from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
+from PyQt6.QtGui import QDropEvent
+from PyQt6.QtWidgets import QToolTip
 
+from raftnow.tools.cli.view import load
+from raftnow.tools.demo.demo import Demo
 from tests.window.test_viewer import board_fact, boxes, open_window  # noqa: F401
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl  # noqa: E402
-from PyQt6.QtGui import QDropEvent  # noqa: E402
-from PyQt6.QtWidgets import QToolTip  # noqa: E402
-
-from raftnow.tools.cli.view import load  # noqa: E402
-from raftnow.tools.demo.demo import Demo  # noqa: E402
 
 
 def drop(window, path):
@@ -21,25 +17,24 @@ def drop(window, path):
     window.dropEvent(QDropEvent(QPointF(9, 9), copy, data, left, none))
 
 
+@pytest.mark.slow
 def test_a_file_that_is_dropped_runs_on_all_boards(open_window, qtbot, tmp_path):  # noqa: F811
     program = tmp_path / "count.py"
     with Demo(3, file=tmp_path / "cluster.toml") as running:
         cluster = running.cluster
         window = open_window(cluster.port, cluster.key, cluster.title, load=load)
-        qtbot.waitUntil(
-            lambda: len(window.model.boards) == 3 and bool(window.model.leader()), timeout=20000
-        )
+        qtbot.waitUntil(lambda: len(window.model.boards) == 3 and bool(window.model.leader()))
         program.write_text("x = = 1\n")
         drop(window, program)
         assert "count.py, line 1: SyntaxError" in boxes(window)[0]
-        qtbot.waitUntil(lambda: board_fact(window, 1, "program") == "–", timeout=20000)
+        qtbot.waitUntil(lambda: board_fact(window, 1, "program") == "–")
         lines = "async def main(cluster):\n    await cluster.add(0, 1)\n"
         program.write_text("DATA = %r\n" % bytes(6000) + lines)
         drop(window, program)
-        qtbot.waitUntil(lambda: "next:" in board_fact(window, 1, "program"), timeout=20000)
-        qtbot.waitUntil(lambda: (window.model.boards[1].database or {}).get(0) == 3, timeout=20000)
-        qtbot.waitUntil(lambda: board_fact(window, 1, "program") == "count.py", timeout=20000)
+        qtbot.waitUntil(lambda: "next:" in board_fact(window, 1, "program"))
+        qtbot.waitUntil(lambda: (window.model.boards[1].database or {}).get(0) == 3)
+        qtbot.waitUntil(lambda: board_fact(window, 1, "program") == "count.py")
         qtbot.mouseMove(window.picture, window.picture._points[1].toPoint())
-        qtbot.waitUntil(lambda: "board 1 runs count.py" in QToolTip.text(), timeout=5000)
+        qtbot.waitUntil(lambda: "board 1 runs count.py" in QToolTip.text())
         texts = [event.text for event in window.model.events]
         assert "sending count.py to 3 boards" in texts

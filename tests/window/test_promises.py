@@ -1,18 +1,14 @@
 """The window shows an alarm if a promise of Raft is broken, and only then."""
 # ruff: noqa: F811
 
-import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QLabel, QToolTip
 
 from raftnow.raft.database import set_command
 from raftnow.raft.message import COMMAND
 from tests.fake_cluster import FakeCluster
 from tests.model.test_judge import Story, appends, applied
 from tests.window.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import Qt  # noqa: E402
-from PyQt6.QtWidgets import QLabel, QToolTip  # noqa: E402
 
 
 def hears(window, frames):
@@ -54,10 +50,10 @@ def test_texts_of_boards_are_not_read_as_html(open_window, qtbot, tmp_path):
     with FakeCluster() as cluster:
         one = open_window(cluster.port, cluster.key)
         one.recordings = tmp_path
-        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards, timeout=9000)
+        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards)
         fill(one, 3, "lamp", evil)
         one.form.submit()
-        qtbot.waitUntil(lambda: "<img" in column(one, 0).get("lamp", ""), timeout=5000)
+        qtbot.waitUntil(lambda: "<img" in column(one, 0).get("lamp", ""))
         one.complain(f"there is no {evil}")
         contents = [set_command("lamp", evil + end) for end in "ab"]
         hears(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])

@@ -2,24 +2,20 @@
 # ruff: noqa: F811
 
 import pytest
+from PyQt6.QtCore import QPointF, Qt
+from PyQt6.QtWidgets import QFileDialog
 from typer.testing import CliRunner
 
-from tests.window import test_viewer  # first: it sees to it that Qt is there, or skips
+from raftnow.host_ui.model.recording import Recording, Writer
+from raftnow.host_ui.model.timeline import Replay, load_history
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.window import Window
+from raftnow.raft.message import FOLLOWER, LEADER
+from raftnow.tools.cli import main as cli
+from raftnow.tools.cli import view
+from tests.random_recording import state
+from tests.window import test_viewer
 from tests.window.test_viewer import boxes, cluster, do, open_window, window  # noqa: F401
-
-pytestmark = pytest.mark.usefixtures("qtbot")
-
-from PyQt6.QtCore import QPointF, Qt  # noqa: E402
-from PyQt6.QtWidgets import QFileDialog  # noqa: E402
-
-from raftnow.host_ui.model.recording import Recording, Writer  # noqa: E402
-from raftnow.host_ui.model.timeline import Replay, load_history  # noqa: E402
-from raftnow.host_ui.window import theme  # noqa: E402
-from raftnow.host_ui.window.window import Window  # noqa: E402
-from raftnow.raft.message import FOLLOWER, LEADER  # noqa: E402
-from raftnow.tools.cli import main as cli  # noqa: E402
-from raftnow.tools.cli import view  # noqa: E402
-from tests.random_recording import state  # noqa: E402
 
 Key = Qt.Key
 
@@ -30,7 +26,7 @@ def recorded(window, qtbot, tmp_path):
     window.recordings = tmp_path / "made"
     do(window, qtbot, "set", 2, 34)
     qtbot.wait(500)
-    qtbot.waitUntil(window.isActiveWindow, timeout=5000)
+    qtbot.waitUntil(window.isActiveWindow)
     window.picture.setFocus()
     return window
 
@@ -41,35 +37,35 @@ def replayed(qtbot, path):
     qtbot.addWidget(window)
     window.show()
     window.activateWindow()
-    qtbot.waitUntil(lambda: window._is_read, timeout=5000)
+    qtbot.waitUntil(lambda: window._is_read)
     return window
 
 
 def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
-    qtbot.waitUntil(lambda: recorded.picture.past is not None, timeout=5000)
+    qtbot.waitUntil(lambda: recorded.picture.past is not None)
     at_ms, before = recorded.player.at_ms, state(recorded.model)
     assert recorded.timeline.isVisible() and recorded.actions_by_name["pause"].text() == "&Play"
     cluster.kill(1)
     cluster.elect(2)
-    qtbot.waitUntil(lambda: recorded.history.model.leader() == 2, timeout=5000)
+    qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
     assert recorded.player.at_ms == at_ms and state(recorded.model) == before
     assert "board 1 leads" in recorded.state.text() and not recorded.form.isEnabled()
     qtbot.keyClick(recorded, Key.Key_End)
-    qtbot.waitUntil(lambda: "board 2 leads" in recorded.state.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "board 2 leads" in recorded.state.text())
     assert recorded.player.live and recorded.form.isEnabled() and recorded.picture.past is None
 
 
 def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, cluster):
     cluster.kill(1)
     cluster.elect(2)
-    qtbot.waitUntil(lambda: recorded.model.boards[1].silent, timeout=5000)
+    qtbot.waitUntil(lambda: recorded.model.boards[1].silent)
     cluster.revive(1)
     first = recorded.model.boards[1]
-    qtbot.waitUntil(lambda: (first.role, first.term) == (FOLLOWER, 2), timeout=5000)
+    qtbot.waitUntil(lambda: (first.role, first.term) == (FOLLOWER, 2))
     recorded.docks.show("timeline")
     lanes = recorded.timeline.lanes
-    qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty(), timeout=5000)
+    qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
     recorded.player.toggle()
     qtbot.keyClick(lanes, Key.Key_Up)
     parts = list(lanes.segments(1))
@@ -87,12 +83,13 @@ def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, 
 def test_a_click_on_an_event_shows_its_moment(recorded, qtbot):
     recorded.docks.show("events")
     rows = recorded.events.model
-    qtbot.waitUntil(lambda: len(rows.rows) > 3, timeout=5000)
+    qtbot.waitUntil(lambda: len(rows.rows) > 3)
     row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
     recorded.events.view.clicked.emit(rows.index(row))
     assert recorded.player.at_ms == rows.rows[row].at_ms and recorded.picture.selected == 1
 
 
+@pytest.mark.slow
 def test_a_recording_is_shown_as_it_was(recorded, qtbot, tmp_path, monkeypatch):
     chosen = iter([str(tmp_path / "one"), str(tmp_path / "one.raftlog"), ""])
     monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_, **options: (next(chosen), ""))
@@ -101,18 +98,19 @@ def test_a_recording_is_shown_as_it_was(recorded, qtbot, tmp_path, monkeypatch):
     assert len(boxes(recorded)) == 1 and "exists already" in boxes(recorded)[0]
     one = replayed(qtbot, tmp_path / "one.raftlog")
     qtbot.keyClick(one, Key.Key_End)
-    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34", timeout=5000)
+    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
     one.player.go(one.history.first_ms)
-    qtbot.waitUntil(lambda: "2" not in test_viewer.column(one, 0), timeout=5000)
+    qtbot.waitUntil(lambda: "2" not in test_viewer.column(one, 0))
     for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # only for live boards
         qtbot.keyClick(one, key)
     one.player.playing = True
     one.player.change_speed(100)
-    qtbot.waitUntil(lambda: not one.player.playing, timeout=20000)
+    qtbot.waitUntil(lambda: not one.player.playing)
     assert one.player.at_ms == one.history.last_ms
-    qtbot.waitUntil(lambda: "board 1 leads" in one.state.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "board 1 leads" in one.state.text())
 
 
+@pytest.mark.slow
 def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypatch):
     path = tmp_path / "one.raftlog"
     Writer(path, recorded.history.written()).close()
@@ -124,9 +122,9 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     assert len(boxes(recorded)) == 1 and "not a recording" in boxes(recorded)[0]
     one = recorded.others[-1]
     assert one.isVisible() and one.windowTitle() == "one.raftlog"
-    qtbot.waitUntil(lambda: one._is_read, timeout=5000)
+    qtbot.waitUntil(lambda: one._is_read)
     one.actions_by_name["live"].trigger()
-    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34", timeout=5000)
+    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
     assert recorded.player.live
     recorded.close()
     assert not one.isVisible()
@@ -135,7 +133,7 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
 def test_the_first_alarm_makes_a_recording(recorded, qtbot):
     recorded.history.model.alarms += 1
     notes = lambda: [event.text for event in recorded.model.events if "recorded" in event.text]  # noqa: E731
-    qtbot.waitUntil(lambda: bool(notes()), timeout=5000)
+    qtbot.waitUntil(lambda: bool(notes()))
     recorded.history.model.alarms += 1
     qtbot.wait(200)
     [path] = recorded.recordings.iterdir()

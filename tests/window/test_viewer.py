@@ -10,28 +10,21 @@ import time
 from types import SimpleNamespace
 
 import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QApplication, QMessageBox
 
+from raftnow.collector import protocol
+from raftnow.host_ui.client import client as client_module
+from raftnow.host_ui.client import link as link_module
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.status import Status
+from raftnow.host_ui.window.tables import FACTS
+from raftnow.host_ui.window.window import Window
+from raftnow.raft.auth import cluster_hash
 from raftnow.tools.build import ROOT
-
-if sys.platform == "linux" and not os.environ.get("DISPLAY"):
-    os.environ.setdefault("QT_QPA_PLATFORM", "offscreen")
-pytest.importorskip("PyQt6.QtWidgets", reason="the viewer's tests need PyQt6", exc_type=ImportError)
-pytest.importorskip("pytestqt", reason="the viewer's tests need pytest-qt")
-
-from PyQt6.QtCore import Qt  # noqa: E402
-from PyQt6.QtWidgets import QApplication, QMessageBox  # noqa: E402
-
-from raftnow.collector import protocol  # noqa: E402
-from raftnow.host_ui.client import client as client_module  # noqa: E402
-from raftnow.host_ui.client import link as link_module  # noqa: E402
-from raftnow.host_ui.client.link import Link  # noqa: E402
-from raftnow.host_ui.window import theme  # noqa: E402
-from raftnow.host_ui.window.status import Status  # noqa: E402
-from raftnow.host_ui.window.tables import FACTS  # noqa: E402
-from raftnow.host_ui.window.window import Window  # noqa: E402
-from raftnow.raft.auth import cluster_hash  # noqa: E402
-from raftnow.tools.sim.scenario import perform  # noqa: E402
-from tests.fake_cluster import FakeCluster  # noqa: E402
+from raftnow.tools.sim.scenario import perform
+from tests.fake_cluster import FakeCluster
 
 
 @pytest.fixture
@@ -64,8 +57,8 @@ def open_window(qtbot):
 @pytest.fixture
 def window(open_window, cluster, qtbot):
     one = open_window(cluster.port, cluster.key)
-    qtbot.waitUntil(lambda: one.model.leader() == 1 and len(one.model.places()) == 5, timeout=10000)
-    qtbot.waitUntil(lambda: column(one, 4).get("4") == "0", timeout=5000)
+    qtbot.waitUntil(lambda: one.model.leader() == 1 and len(one.model.places()) == 5)
+    qtbot.waitUntil(lambda: column(one, 4).get("4") == "0")
     return one
 
 
@@ -102,8 +95,8 @@ def do(window, qtbot, what, place, *values):
     form.what.setCurrentText(what)
     fill(window, 3, place, *values)
     form.submit()
-    qtbot.waitUntil(lambda: form.command.finished, timeout=5000)
-    qtbot.waitUntil(lambda: form.command.text in form.outcome.text(), timeout=5000)
+    qtbot.waitUntil(lambda: form.command.finished)
+    qtbot.waitUntil(lambda: form.command.text in form.outcome.text())
     return form.outcome.text()
 
 
@@ -111,16 +104,14 @@ def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
     fill(window, "", 2, 34)
     qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
     assert window.form.command.node == 1, "no board named: the leader"
-    qtbot.waitUntil(lambda: "committed as entry 3" in window.form.outcome.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "committed as entry 3" in window.form.outcome.text())
     for board in range(5):
         values = ["0", "0", "34", "0", "0"]
-        qtbot.waitUntil(
-            lambda b=board, v=values: list(column(window, b).values()) == v, timeout=5000
-        )
-    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.outcome.text(), timeout=5000)
+        qtbot.waitUntil(lambda b=board, v=values: list(column(window, b).values()) == v)
+    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.outcome.text())
     do(window, qtbot, "set", 2, 35)
     said = "set place 2 to 35: committed"
-    qtbot.waitUntil(lambda: said in window.news.text(), timeout=5000)
+    qtbot.waitUntil(lambda: said in window.news.text())
 
 
 def test_add_compare_and_what_the_boards_refuse(window, qtbot):
@@ -152,12 +143,12 @@ def test_the_form_explains_what_is_wrong(window, node, index, value, field, word
 def test_names_texts_and_a_full_database(open_window, qtbot):
     with FakeCluster(bytes_max=100) as cluster:
         one = open_window(cluster.port, cluster.key)
-        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards, timeout=9000)
+        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
         assert do(one, qtbot, "add", "guests", 2).startswith("✓")
         there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "on"}
         for board in range(5):
-            qtbot.waitUntil(lambda b=board: column(one, b) == there, timeout=5000)
+            qtbot.waitUntil(lambda b=board: column(one, b) == there)
         assert "not a number" in do(one, qtbot, "add", "lamp", 1)
         assert "the database is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
@@ -181,26 +172,25 @@ def test_a_change_with_unknown_outcome_can_be_repeated_and_is_made_once(
     place = window.form.command.session, window.form.command.sequence
     cluster.answer_forwards = True
     qtbot.mouseClick(window.form.again, Qt.MouseButton.LeftButton)
-    qtbot.waitUntil(lambda: "committed" in window.form.outcome.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "committed" in window.form.outcome.text())
     assert (window.form.command.session, window.form.command.sequence) == place
-    qtbot.waitUntil(lambda: column(window, 3)["2"] == "4", timeout=5000)
+    qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 
 
 def test_roles_and_values_of_a_dead_board(window, qtbot, cluster):
     cluster.kill(1)
     cluster.elect(2)
-    qtbot.waitUntil(lambda: "board 2 leads term 2  ·  4 of 5" in window.state.text(), timeout=5000)
-    qtbot.waitUntil(lambda: board_fact(window, 1, "role") == "✕ silent", timeout=5000)
+    qtbot.waitUntil(lambda: "board 2 leads term 2  ·  4 of 5" in window.state.text())
+    qtbot.waitUntil(lambda: board_fact(window, 1, "role") == "✕ silent")
     assert board_fact(window, 2, "role") == "♛ leader" and board_fact(window, 3, "term") == "2"
     do(window, qtbot, "set", 0, 9)
-    qtbot.waitUntil(lambda: column(window, 0)["0"] == "≠ 0", timeout=5000)
+    qtbot.waitUntil(lambda: column(window, 0)["0"] == "≠ 0")
     cell = window.database.item(0, 0)
     assert cell.background().color().name() == theme.DARK.differs
     assert "has 9" in cell.toolTip()
     cluster.revive(1)
     qtbot.waitUntil(
-        lambda: "board 1 has restarted" in [event.text for event in window.model.events],
-        timeout=5000,
+        lambda: "board 1 has restarted" in [event.text for event in window.model.events]
     )
 
 
@@ -210,11 +200,11 @@ def test_a_change_after_the_leader_was_killed_goes_to_another_board(window, qtbo
     QApplication.activePopupWidget().close()
     cluster.kill(1)
     cluster.elect(2)
-    qtbot.waitUntil(lambda: window.model.leader() == 2, timeout=5000)
+    qtbot.waitUntil(lambda: window.model.leader() == 2)
     window.form.place.setText("2")
     window.form.value.setText("34")
     window.form.submit()
-    qtbot.waitUntil(lambda: window.form.command.finished, timeout=9000)
+    qtbot.waitUntil(lambda: window.form.command.finished)
     assert window.form.command.state == "committed" and window.form.command.elapsed_ms < 3000
 
 
@@ -223,28 +213,29 @@ def test_random_datagrams_do_no_harm(window, qtbot, cluster):
         cluster.inject(os.urandom(size))
         cluster.inject(b"RN\1\3" + os.urandom(size))
     frames = window.link.client.frames
-    qtbot.waitUntil(lambda: window.link.client.frames > frames + 50, timeout=5000)
+    qtbot.waitUntil(lambda: window.link.client.frames > frames + 50)
     assert window.model.leader() == 1
 
 
 def test_another_cluster_is_not_reported_as_a_wrong_key(open_window, qtbot, cluster):
     other = open_window(cluster.port, cluster.key, name="another")
-    qtbot.waitUntil(lambda: "Only another cluster" in other.trouble.label.text(), timeout=9000)
+    qtbot.waitUntil(lambda: "Only another cluster" in other.trouble.label.text())
 
 
 def test_a_wrong_key_is_reported(open_window, qtbot, cluster):
     one = open_window(cluster.port, b"not the key of the boards.......")
-    qtbot.waitUntil(lambda: "Wrong key" in one.trouble.label.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "Wrong key" in one.trouble.label.text())
 
 
+@pytest.mark.slow
 def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     def program_fails():
         window.model.boards[4].complaint = "app.py line 6: OSError"
         return "Board 4: app.py line 6: OSError" in window.trouble.label.text()
 
-    qtbot.waitUntil(program_fails, timeout=5000)
+    qtbot.waitUntil(program_fails)
     window.model.boards[4].complaint = ""
-    qtbot.waitUntil(window.trouble.isHidden, timeout=5000)
+    qtbot.waitUntil(window.trouble.isHidden)
 
     def lose():
         for board in cluster.boards.values():
@@ -260,7 +251,7 @@ def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     of = cluster_hash("test").to_bytes(2, "little") + bytes([9])
     batch.add(1, -40, bytes(6), b"\x20\1" + of + bytes(40), 45)
     cluster.inject(bytes(batch.take()))
-    qtbot.waitUntil(lambda: "board 9 speaks version 2" in window.trouble.label.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "board 9 speaks version 2" in window.trouble.label.text())
 
 
 def simulated_status():
@@ -294,11 +285,9 @@ def test_if_a_demo_loses_frames_the_pc_is_too_busy():
 def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
     cluster.mute = True
-    qtbot.waitUntil(
-        lambda: "Nothing heard from the collector" in window.trouble.label.text(), timeout=5000
-    )
+    qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.trouble.label.text())
     cluster.mute = False
-    qtbot.waitUntil(window.trouble.isHidden, timeout=5000)
+    qtbot.waitUntil(window.trouble.isHidden)
     assert any(e.text == "the collector is heard again" for e in window.model.events)
 
 
@@ -308,13 +297,13 @@ def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
     one = open_window(port, b"x" * 32)
-    qtbot.waitUntil(lambda: "obody listens" in one.trouble.label.text(), timeout=5000)
+    qtbot.waitUntil(lambda: "obody listens" in one.trouble.label.text())
 
 
 def test_many_frames_at_once_are_not_lost(open_window, qtbot):
     with FakeCluster(nodes=7) as cluster:
         window = open_window(cluster.port, cluster.key)
-        qtbot.waitUntil(lambda: window.model.leader() == 1, timeout=10000)
+        qtbot.waitUntil(lambda: window.model.leader() == 1)
         frame = bytes(range(200))
         stop = threading.Event()
 
@@ -328,7 +317,7 @@ def test_many_frames_at_once_are_not_lost(open_window, qtbot):
         painted, heard = window.picture.painted, cluster.heard
         frames = window.link.client.frames
         try:
-            qtbot.waitUntil(lambda: window.picture.painted > painted + 20, timeout=20000)
+            qtbot.waitUntil(lambda: window.picture.painted > painted + 20)
         finally:
             stop.set()
             thread.join()
@@ -338,11 +327,12 @@ def test_many_frames_at_once_are_not_lost(open_window, qtbot):
 def test_after_a_delay_the_window_does_not_call_boards_silent(window, qtbot):
     count = window.history.count
     time.sleep(1.8)
-    qtbot.waitUntil(lambda: window.history.count > count + 10, timeout=5000)
+    qtbot.waitUntil(lambda: window.history.count > count + 10)
     assert not [event for event in window.history.events if event.kind == "silent"]
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.slow
 def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
     code = (
         "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster import Cluster;"

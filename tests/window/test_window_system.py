@@ -1,7 +1,6 @@
 """The window of the demo on a real X server."""
 
 import os
-import shutil
 import subprocess
 import sys
 
@@ -10,10 +9,8 @@ import pytest
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
-pytest.importorskip("PyQt6.QtWidgets", reason="the window needs PyQt6", exc_type=ImportError)
-pytestmark = pytest.mark.skipif(
-    not shutil.which("xvfb-run"), reason="the window's test needs Xvfb, which is not installed"
-)
+pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
+
 
 # Runs a command with its own X server.
 SCREEN = ["xvfb-run", "--auto-servernum", "--server-args=-screen 0 1366x768x24", sys.executable]

@@ -84,6 +84,7 @@ def put(cluster, **values):
             assert link.set(None, name, value, 10).state == "committed"
 
 
+@pytest.mark.slow
 def test_a_place_has_a_column():
     async def script(pilot, app, cluster):
         values = {"lamp": "on", "a very long name": "x" * 40}
@@ -106,6 +107,7 @@ def test_control_codes_of_boards_do_not_reach_the_terminal():
     seen(5, script)
 
 
+@pytest.mark.slow
 def test_a_silent_board_a_filter_and_a_pause():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: any("● 4" in row for row in lines(app)))
@@ -141,6 +143,7 @@ def cluster_file(tmp_path):
 
 
 @pytest.mark.parametrize("key", [b"q", b"\x03"], ids=["q", "ctrl+c"])
+@pytest.mark.slow
 def test_in_a_terminal_it_is_a_table_until_a_key_ends_it(cluster_file, key):
     path, _ = cluster_file
     ours, its = pty.openpty()
@@ -165,6 +168,7 @@ def test_in_a_terminal_it_is_a_table_until_a_key_ends_it(cluster_file, key):
     os.close(ours)
 
 
+@pytest.mark.slow
 def test_a_closed_pipe_is_no_error(cluster_file):
     path, cluster = cluster_file
     watching = subprocess.Popen(

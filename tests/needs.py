@@ -1,0 +1,69 @@
+"""What some tests need besides requirements/test.txt. Mark them: `@pytest.mark.needs("broker")`."""
+
+import functools
+import importlib
+import importlib.util
+import shutil
+
+import pytest
+
+from raftnow.tools.boards import images
+from rigs.docs.browsing import CHROMIUM
+from rigs.interpreter import InterpreterMissing, micropython
+
+
+def _qt() -> str | None:
+    try:
+        importlib.import_module("PyQt6.QtWidgets")
+    except ImportError as error:
+        return "needs Qt: install the packages in host_ui/window/debian-packages.txt (%s)" % error
+    return None
+
+
+def _micropython() -> str | None:
+    try:
+        micropython()
+    except InterpreterMissing as error:
+        return str(error)
+    return None
+
+
+def _images() -> str | None:
+    if all(map(images.is_here, images.KINDS.values())):
+        return None
+    return "needs the official MicroPython images: build/venv/bin/python -m rigs.official_images"
+
+
+def _program(path: str | None, package: str) -> str | None:
+    return None if path else "needs a system package: install " + package
+
+
+def _browser() -> str | None:
+    if importlib.util.find_spec("playwright") is None:
+        return "needs playwright: 'make test-all' installs it"
+    return _program(CHROMIUM, "chromium")
+
+
+_CHECKS = {
+    "qt": _qt,
+    "micropython": _micropython,
+    "images": _images,
+    "browser": _browser,
+    "broker": lambda: _program(
+        shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin"), "mosquitto"
+    ),
+    "xvfb": lambda: _program(shutil.which("xvfb-run"), "xvfb"),
+}
+
+
+@functools.cache
+def missing(need: str) -> str | None:
+    """Return a line that says what to install for `need`, or None if it is there."""
+    return _CHECKS[need]()
+
+
+def skip_without(*needs: str) -> None:
+    """Skip the current test or folder. All skips come from one line, so pytest lists each reason
+    once."""
+    for reason in filter(None, map(missing, needs)):
+        pytest.skip(reason, allow_module_level=True)

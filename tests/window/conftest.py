@@ -1,0 +1,25 @@
+"""The viewer's tests need Qt, and run without a screen."""
+
+import functools
+import os
+import sys
+
+import pytest
+
+from tests import needs
+from tests.waiting import WAIT_S
+
+if sys.platform == "linux" and not os.environ.get("DISPLAY"):
+    os.environ.setdefault("QT_QPA_PLATFORM", "offscreen")
+
+
+def pytest_pycollect_makemodule():
+    needs.skip_without("qt")
+
+
+@pytest.fixture
+def qtbot(qtbot):
+    """pytest-qt's fixture, with a timeout that a busy host does not reach."""
+    for name in ("waitUntil", "waitExposed"):
+        setattr(qtbot, name, functools.partial(getattr(qtbot, name), timeout=1000 * WAIT_S))
+    return qtbot
