@@ -117,7 +117,10 @@ class Clock:
         """Take the newest state; None: there is none."""
         if state is None or state is self._state:
             return
-        if self._state is None or state.ms < self._state.ms:  # the boards have started again
+        # After a restart of the boards, or a gap in which this clock ran on without them (the
+        # host slept), continue from here. Waiting for them would take as long as the gap.
+        has_run_on = self._ours() - self._heard_ms > HOLDS_MS
+        if self._state is None or state.ms < self._state.ms or has_run_on:
             self._ahead_ms = self.now_ms() - state.ms
         self._state = state
         self._heard_ms = self._ours()

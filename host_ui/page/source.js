@@ -6,7 +6,7 @@
 
 const SILENT_MS = 2500;
 const AGAIN_MS = 1000;
-const STUCK_MS = 20000; // on a slow phone, the story of a lesson takes long, too
+const STUCK_S = 20; // on a slow phone, the story of a lesson takes long, too
 
 /** The boards live in this browser. */
 export class Demo {
@@ -29,10 +29,12 @@ export class Demo {
     };
   }
 
-  /** For the next picture. Browsers hold what nobody looks at. */
-  wait() {
+  /** For the next picture. Only seconds in which this page is visible and runs count: in a hidden
+   * or frozen tab, and while the computer sleeps, the worker stands still through no fault of the app. */
+  wait(seconds = 0) {
     clearTimeout(this.silence);
-    this.silence = setTimeout(() => (document.hidden ? this.wait() : this.renew()), STUCK_MS);
+    if (seconds >= STUCK_S) this.renew();
+    else this.silence = setTimeout(() => this.wait(document.hidden ? 0 : seconds + 1), 1000);
   }
 
   /** A program can keep Python from everything else: then only a new one helps. */

@@ -1,0 +1,40 @@
+"""The demo after its process was suspended: a laptop's sleep, or a frozen browser tab."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+
+from raftnow.host_ui.client import link
+from raftnow.tools.demo import browser_demo
+
+TURN_MS = 10
+
+
+@pytest.mark.parametrize("suspended_ms", [4_000, 3_600_000])
+@pytest.mark.parametrize("monotonic_stops", [False, True])
+def test_demo_carries_on_after_a_suspension(monkeypatch, suspended_ms, monotonic_stops):
+    """On Linux, time.monotonic() stops during sleep, and the client's clock does not."""
+    clock = SimpleNamespace(client_ms=1000, monotonic_ms=1000)
+    monkeypatch.setattr(link, "clock_ms", lambda: clock.client_ms)
+    monotonic = SimpleNamespace(monotonic=lambda: clock.monotonic_ms / 1000)
+    monkeypatch.setattr(browser_demo, "time", monotonic)
+    demo = browser_demo.BrowserDemo()
+
+    def run(duration_ms):
+        for _ in range(duration_ms // TURN_MS):
+            clock.client_ms += TURN_MS
+            clock.monotonic_ms += TURN_MS
+            demo.turn()
+
+    run(2000)
+    clock.client_ms += suspended_ms
+    clock.monotonic_ms += 0 if monotonic_stops else suspended_ms
+    run(1500)
+    before_ms, first = demo._link.now_ms(), demo._link.leader()
+    assert first is not None
+    demo.obey(json.dumps(["fault", "kill %d" % first]))
+    command = demo._link.client.set(None, "lamp", 1, before_ms)
+    run(2000)
+    assert demo._link.now_ms() - before_ms == pytest.approx(2000, abs=200)
+    assert command.state == "committed" and demo._link.leader() not in (first, None)
