@@ -224,14 +224,22 @@ class Client:
         return self._send(message, now_ms)
 
     def fault(
-        self, node: int, what: int, now_ms: int, amount: int = 0, lasts_s: int = 60, members=()
+        self,
+        node: int,
+        what: int,
+        now_ms: int,
+        amount: int = 0,
+        lasts_s: int = 60,
+        members=(),
+        words: str = "",
     ) -> Command:
-        """Cause the fault `what` (firmware.faults) on board `node`; return the Command.
+        """Cause the fault `what` (firmware.faults) on board `node`; return the Command. `words`:
+        what the user asked for, if this is a part of it.
 
         Raises ValueError if a number is out of range.
         """
         data = faults.body(amount, lasts_s, members)
-        return self._start(node, now_ms, FAULT_TEXTS[what], order=what, fault=data)
+        return self._start(node, now_ms, words or FAULT_TEXTS[what], order=what, fault=data)
 
     def read(
         self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = DATABASE

@@ -209,7 +209,9 @@ class FaultInjector:
             return [self.client.order(leader, ORDERS[kind], b, now_ms) for b in fault.boards]
         lasts_s = fault.lasts_s or LASTS_S  # the frame has this field for every fault
         return [
-            self.client.fault(node, KINDS[kind][1], now_ms, fault.amount, lasts_s, others)
+            self.client.fault(
+                node, KINDS[kind][1], now_ms, fault.amount, lasts_s, others, str(fault)
+            )
             for node, others in self._targets(fault)
         ]
 
@@ -219,7 +221,9 @@ class FaultInjector:
         if fault.kind == "cut":
             return [(node, fault.groups[0]) for node in fault.groups[1]]
         if fault.kind == "partition":
-            apart = [tuple(b for b in everybody if b not in group) for group in fault.groups]
+            # A named node that is silent now may come back while the partition lasts.
+            known = sorted({*everybody, *fault.boards})
+            apart = [tuple(b for b in known if b not in group) for group in fault.groups]
             return [
                 (node, others)
                 for group, others in zip(fault.groups, apart, strict=True)

@@ -78,8 +78,8 @@ class Command:
             return "sent to board %d, waiting for its answer" % self.node
         if self.state == IN_LOG:
             return "in the leader's log as entry %d of term %d" % (self.log_index, self.log_term)
-        if self.state == DONE and self.fault is not None:
-            return "board %d: done" % self.node
+        if self.fault is not None:
+            return "board %d: %s" % (self.node, "done" if self.state == DONE else self.reason)
         if self.state == DONE and self.order:
             return "board %d begins to %s" % (self.node, ORDER_TEXTS[self.order])
         if self.state == DONE:

@@ -199,16 +199,17 @@ class Picture(QWidget):
         return font
 
     def _paint_split(self, painter) -> None:
-        """Draw a dashed line between the groups, and above each group its number of votes."""
+        """Draw a dashed line between the groups, and above each group its count of live voters."""
         count = len(self.groups)
         wide = self.width() / count
         voters = {node for node, board in self._model.boards.items() if board.votes}
+        live_voters = voters & {n for n, board in self.scene.boards.items() if board.shape != GONE}
         painter.setPen(QPen(QColor(look.bad), 6, Qt.PenStyle.DashLine))
         for number in range(1, count):
             x = number * wide
             painter.drawLine(QPointF(x, 40), QPointF(x, self.height() - 20.0))
         for number, group in enumerate(self.groups):
-            text = f"{len(voters.intersection(group))} of {len(voters)} votes"
+            text = f"{len(live_voters.intersection(group))} of {len(voters)} votes"
             leader = self.scene.leader
             text += f", led by {leader}" if leader in group else ", cut off"
             top = QPointF((number + 0.5) * wide, 30)

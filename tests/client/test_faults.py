@@ -85,8 +85,9 @@ class Orders:
         self.leader = None
         self.faults = []
 
-    def fault(self, node, what, now_ms, amount, lasts_s, others):
+    def fault(self, node, what, now_ms, amount, lasts_s, others, words=""):
         self.faults.append((node, what, amount, others))
+        return words
 
 
 def test_in_a_partition_each_board_ignores_the_other_groups():
@@ -99,6 +100,17 @@ def test_in_a_partition_each_board_ignores_the_other_groups():
         (3, what, 100, (1, 2)),
         (4, what, 100, (1, 2)),
     ]
+
+
+def test_partition_also_separates_a_named_node_that_is_silent():
+    client = Orders()
+    FaultInjector(client).do(parse("partition 1 2 / 3 4 5"), 0)
+    assert client.faults[0] == (1, KINDS["deafen"][1], 100, (3, 4, 5))
+
+
+@pytest.mark.parametrize("text", ["partition 1 2 / 3 4", "cut 1 to 2", "deafen 2 30%"])
+def test_requests_are_named_after_the_fault_that_the_user_asked_for(text):
+    assert set(FaultInjector(Orders()).do(parse(text), 0)) == {text}
 
 
 def test_a_pc_cannot_switch_real_boards_off():

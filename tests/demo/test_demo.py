@@ -126,3 +126,20 @@ def test_all_boards_get_a_program_by_radio_and_go_back_by_themselves(demo, tmp_p
     done = CliRunner().invoke(cli.app, ["app", "push", str(bad), *file])
     assert done.exit_code == 1 and "bad.py line 2: NameError" in done.output
     assert "board 3  lamp.py" in said("app", *file)
+
+
+@pytest.mark.slow
+def test_partition_with_a_dead_node_reports_each_node(demo):
+    file = ["--cluster", str(demo.cluster.path)]
+    with Link.to(demo.cluster) as link:
+        simulated = SimulatedBoards(link)
+        assert link.run(lambda: simulated and len(link.client.boards) == 3, WAIT_S)
+        simulated.kill(3)
+        assert link.run(lambda: simulated.state.boards[3] is None, WAIT_S)
+    done = CliRunner().invoke(cli.app, ["fault", "partition", "1", "/", "2", "3", *file])
+    assert done.exit_code == 1
+    assert done.output.splitlines() == [
+        "board 1: done",
+        "board 2: done",
+        "board 3: no answer within 5 s, so the fault is not in effect on this board",
+    ]

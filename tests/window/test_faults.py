@@ -1,6 +1,8 @@
 """Faults that the user causes in the window, and how they look."""
 # ruff: noqa: F811
 
+import re
+
 import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
@@ -81,7 +83,8 @@ def test_a_fault_that_boards_refuse_is_not_shown(window, qtbot, cluster):
     for board in cluster.boards.values():
         board.driver.faults = None
     press(qtbot, window, "4P")
-    refused = lambda: [e for e in window.model.events if "deafen: rejected" in e.text]  # noqa: E731
+    rejected = re.compile(r"partition 4 / 1 2 3 5: board \d: rejected")
+    refused = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
     qtbot.waitUntil(lambda: len(refused()) == 5)
     assert acts(window) == [] and window.picture.groups == []
 

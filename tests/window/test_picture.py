@@ -95,7 +95,8 @@ def test_signs_and_roles_differ_without_colours_and_words(qtbot, look):
         assert sum(abs(a - b) > 60 for a, b in pairs) > 40, (one, other)
 
 
-def test_the_title_of_a_group_counts_votes(qtbot):
+@pytest.mark.parametrize("is_dead, votes", [(False, 2), (True, 1)])
+def test_the_title_of_a_group_counts_votes_of_live_voters(qtbot, is_dead, votes):
     """Three of five boards are no majority, if only one of them has a vote."""
     model = Model()
     for node, leader in enumerate((1, 2, 2, 1, 1), 1):
@@ -104,9 +105,9 @@ def test_the_title_of_a_group_counts_votes(qtbot):
     qtbot.addWidget(picture)
     picture.resize(800, 600)
     for now_ms in (0, 1500):
-        picture.show_moment(model, now_ms)
+        picture.show_moment(model, now_ms, {3: None} if is_dead else {})
     titles = [text[0] for text in written(picture) if "of 3" in text[0]]
-    assert titles == ["1 of 3 votes, cut off", "2 of 3 votes, cut off"]
+    assert titles == ["1 of 3 votes, cut off", f"{votes} of 3 votes, cut off"]
 
 
 def test_a_frame_to_one_board_arrives_and_one_to_all_fades():

@@ -53,5 +53,6 @@ def fault(
             say("%s: %s" % (wanted, KINDS[wanted.kind][0]))
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
     for command in commands:
-        say(command.text)
+        is_one_of_several = len(commands) > 1 and command.fault is None  # faults name their node
+        say("%s: %s" % (command.words, command.text) if is_one_of_several else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
