@@ -1,6 +1,7 @@
 """`raftnow flash`: from boards with nothing on them to members of a running cluster."""
 
 import contextlib
+import errno
 import os
 import re
 import socket
@@ -8,6 +9,7 @@ import unittest.mock
 from pathlib import Path
 
 import pytest
+from esptool import ESPLoader, FatalError
 from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
@@ -251,6 +253,33 @@ def test_a_real_port_is_written_through_esptool_s_own_program(mock, monkeypatch,
     real.close()
 
 
+@pytest.mark.parametrize("failure", ["rejects the speed", "loses all", "loses long packets"])
+def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(monkeypatch, small, failure):
+    loader = flash_bench.Loader("esp32")
+    detect, command = chip.esptool.detect_chip, ESPLoader.command
+
+    def set_speed(esp, baud):
+        if failure == "rejects the speed" and baud > 115200:
+            raise OSError(errno.EINVAL, "Invalid argument")
+        esp._port.baudrate = baud
+
+    def send(esp, op=None, data=b"", *others, **named):
+        if esp._port.baudrate > 115200 and (failure == "loses all" or len(data) > 256):
+            raise FatalError("No serial data received.")
+        return command(esp, op, data, *others, **named)
+
+    monkeypatch.setattr(
+        chip.esptool, "detect_chip", lambda *_, **__: detect(loader.url, connect_mode="no-reset")
+    )
+    monkeypatch.setattr(ESPLoader, "_set_port_baudrate", set_speed)
+    monkeypatch.setattr(ESPLoader, "command", send)
+    monkeypatch.setattr(chip, "_slow_ports", set())
+    image = images.get(ESP32, small)
+    with contextlib.closing(loader), contextlib.closing(Chip(Port("/dev/ttyUSB0"))) as real:
+        real.write(image, True, lambda done, of: None)
+        assert real.holds(*image.application) and real._esp._port.baudrate == 115200
+
+
 def test_a_small_flash_is_refused(mock, monkeypatch):
     monkeypatch.setattr(chip.esptool, "detect_flash_size", lambda esp: "2MB")
     with pytest.raises(BoardError, match="has 2MB of flash, and 4MB are needed"):
@@ -397,7 +426,7 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
 
 def test_a_setting_that_no_board_takes_is_named_before_any_gets_it(tmp_path):
     file = tmp_path / "cluster.toml"
-    Cluster.create("garden", [], settings={"led": "blue"}).save(file)
+    Cluster.create("garden", [], settings={"led": 99}).save(file)
     before = file.read_bytes()
     board = provision.Identity("0123456789ab", "")
     with pytest.raises(ClusterError, match="cluster.toml: led is a whole number of"):

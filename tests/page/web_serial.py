@@ -46,6 +46,7 @@ class Plug:
         self.token = 0  # a new one each time that it is plugged in; 0: it is not
         self.can_reset = True
         self.baud = 0
+        self.is_limited = False  # it opens at 115200 baud at most, and has no lines to set
         self.dtr = self.rts = True
         self.page = None  # the WebSocket of who has it open
         self.sent = 0  # bytes by pages
@@ -126,7 +127,7 @@ class Plug:
 
     def open(self, page, baud):
         """False if another program has it."""
-        if not self.token:
+        if not self.token or self.is_limited and baud > _BAUD:
             return False
         terminal = os.open(self._bench.boards.port(self.name), os.O_RDWR | os.O_NOCTTY)
         try:
@@ -275,6 +276,10 @@ class WebSerial:
         """Have a board without the lines for that: somebody holds BOOT and presses RESET."""
         self._plugs[name].can_reset = False
 
+    def limit(self, name):
+        """Give a board an adapter that can only send and receive, at 115200 baud."""
+        self._plugs[name].is_limited = True
+
     def press_reset(self, name, boot=False):
         """The RESET button, while BOOT is held or not."""
         self._loop.call_soon_threadsafe(self._plugs[name].press, boot)
@@ -388,7 +393,7 @@ class WebSerial:
                 elif "baudRate" in words:
                     answer = plug is not None and plug.open(page, words["baudRate"])
                 else:
-                    answer = plug.page is page
+                    answer = plug.page is page and not plug.is_limited
                     if answer:
                         plug.signal(words.get("dtr"), words.get("rts"))
             _send(page, {"answer": answer})

@@ -6,6 +6,9 @@ that has ours has all that belongs before it, and keeps it.
 
 import contextlib
 import hashlib
+import os
+from collections.abc import Callable
+from typing import TypeVar
 
 import esptool
 from esptool import loader
@@ -27,6 +30,17 @@ _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
 # In the table's place while we write all else: such a flash starts nothing, and we may go on.
 _MARK = b"raftnow writes this board, run it again "
 _BLANK = 0x40000  # of each partition that must look new: more than MicroPython and we look at
+_NO_ANSWER = (
+    "no ESP32 answers at %s: is it the right port? If so, hold the board's BOOT button, press"
+    " RESET, and run this again"
+)
+_NO_ANSWER_WHEN_SLOW = (
+    "the adapter at %s only works at 115200 baud, and cannot reset the board: hold its BOOT button,"
+    " press RESET, and run this again (in a terminal: with ESPTOOL_BAUD=115200)"
+)
+
+_Result = TypeVar("_Result")
+_slow_ports: set[str] = set()  # where the high speed has failed; it is not tried there again
 
 
 class Chip:
@@ -38,25 +52,65 @@ class Chip:
 
     def __init__(self, port):
         self.port = port.name
+        self._address = port.loader
         # A stand-in has no lines for reset and boot, nor a processor for esptool's own program.
-        is_real = "://" not in port.loader
-        log.set_verbosity("silent")
+        self._is_real = "://" not in port.loader
+        self._is_fast = False
         self._esp = None
+        log.set_verbosity("silent")
         with self._talk():
-            mode = "default-reset" if is_real else "no-reset"
-            esp = esptool.detect_chip(port.loader, connect_mode=mode, connect_attempts=_ATTEMPTS)
-            self._esp = esp
-            if esp.CHIP_NAME not in images.KINDS:
-                self._refuse("an %s, which raftnow does not run on" % esp.CHIP_NAME)
-            self.kind = images.KINDS[esp.CHIP_NAME]
-            if is_real:
-                self._esp = esptool.run_stub(esp)
-                self._esp.change_baud(_FAST_BAUD)
-            esptool.attach_flash(self._esp)
-            size = esptool.detect_flash_size(self._esp)
-            self.flash_bytes = flash_size_bytes(size) or 0
-            if self.flash_bytes < partitions.MIN_FLASH_BYTES:
-                self._refuse("%s of flash, and 4MB are needed" % size)
+            self._connect()
+            is_slow = self.port in _slow_ports or os.environ.get("ESPTOOL_BAUD") == "115200"
+            if self._is_real and not is_slow:
+                self._speed_up()
+        size = self._call(esptool.detect_flash_size)
+        self.flash_bytes = flash_size_bytes(size) or 0
+        if self.flash_bytes < partitions.MIN_FLASH_BYTES:
+            self._refuse("%s of flash, and 4MB are needed" % size)
+
+    def _connect(self, advice: str = _NO_ANSWER) -> None:
+        """Reset the chip into its bootloader, at 115200 baud. `advice`: if it does not answer."""
+        mode = "default-reset" if self._is_real else "no-reset"
+        try:
+            self._esp = esptool.detect_chip(
+                self._address, connect_mode=mode, connect_attempts=_ATTEMPTS
+            )
+        except esptool.FatalError as error:
+            if "onnect" in str(error):
+                raise NotRunning(advice % self.port) from None
+            raise
+        if self._esp.CHIP_NAME not in images.KINDS:
+            self._refuse("an %s, which raftnow does not run on" % self._esp.CHIP_NAME)
+        self.kind = images.KINDS[self._esp.CHIP_NAME]
+        if self._is_real:
+            self._esp = esptool.run_stub(self._esp)
+        esptool.attach_flash(self._esp)
+
+    def _speed_up(self) -> None:
+        try:
+            self._esp.change_baud(_FAST_BAUD)
+            self._is_fast = True
+        except (esptool.FatalError, OSError):
+            self._slow_down()
+
+    def _slow_down(self) -> None:
+        """Start again at 115200 baud. The chip has changed its speed, so it needs a reset."""
+        _slow_ports.add(self.port)
+        self._is_fast = False
+        self.close()
+        self._connect(_NO_ANSWER_WHEN_SLOW)
+
+    def _call(self, action: Callable[[esptool.ESPLoader], _Result]) -> _Result:
+        """Run an idempotent `action`; if it fails at high speed, once more at 115200 baud. Some
+        adapters accept a speed, and then lose all data, or only long packets."""
+        with self._talk():
+            try:
+                return action(self._esp)
+            except esptool.FatalError:
+                if not self._is_fast:
+                    raise
+            self._slow_down()
+            return action(self._esp)
 
     def _refuse(self, what):
         self.close()
@@ -78,13 +132,12 @@ class Chip:
 
     def read(self, address, size):
         """Bytes of its flash."""
-        with self._talk():
-            return self._esp.read_flash(address, size, None)
+        return self._call(lambda esp: esp.read_flash(address, size, None))
 
     def holds(self, address, data):
         """True if that is what the flash has there."""
-        with self._talk():
-            return self._esp.flash_md5sum(address, len(data)) == hashlib.md5(data).hexdigest()
+        digest = self._call(lambda esp: esp.flash_md5sum(address, len(data)))
+        return digest == hashlib.md5(data).hexdigest()
 
     def is_free(self):
         """True if nobody has used the board's flash, or it was agreed that it be erased."""
@@ -130,8 +183,9 @@ class Chip:
         # Only the bootloader's header holds the size of the flash. We have checked what esptool
         # would.
         options = {"flash_size": "detect", "force": True, "compress": True}
-        with self._talk():
-            esptool.write_flash(self._esp, [(address, data)], skip_flashed=True, **options)
+        self._call(
+            lambda esp: esptool.write_flash(esp, [(address, data)], skip_flashed=True, **options)
+        )
 
     @contextlib.contextmanager
     def _talk(self):
@@ -139,11 +193,6 @@ class Chip:
         try:
             yield
         except esptool.FatalError as error:
-            if "onnect" in str(error):
-                raise NotRunning(
-                    "no ESP32 answers at %s: is it the right port? If so, hold the board's BOOT"
-                    " button, press RESET, and run this again" % self.port
-                ) from None
             first = str(error).strip().splitlines()[0]
             raise BoardError("the board at %s: %s; run this again" % (self.port, first)) from None
         except OSError as error:

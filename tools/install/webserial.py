@@ -130,7 +130,9 @@ class Serial(SerialBase):
         try:
             run_sync(self._device.setSignals(dataTerminalReady=dtr, requestToSend=rts))
         except JsException as error:
-            raise SerialException(errno.ENXIO, error.message)
+            # EINVAL, as on a PC, if the adapter has no such lines: esptool then goes on without.
+            is_gone = self._listening.done()
+            raise SerialException(errno.ENXIO if is_gone else errno.EINVAL, error.message)
 
     def _update_dtr_state(self):
         self.set_lines(self._dtr_state, self._rts_state)
