@@ -38,3 +38,8 @@ def text(values, name, least, most, usual=None):
     if not all([letter >= " " and letter != "\x7f" for letter in value]):
         raise ConfigError("%s has control characters" % name)
     return value
+
+
+def is_decimal(string: str) -> bool:
+    """True if `string` is made of the digits 0 to 9. CPython's isdigit() accepts others, too."""
+    return string != "" and not string.strip("0123456789")

@@ -18,7 +18,7 @@ count only while that appointment is the latest one in the log.
 
 from struct import pack, unpack
 
-from raftnow.firmware.config_values import ConfigError, text, whole
+from raftnow.firmware.config_values import ConfigError, is_decimal, text, whole
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.database import check_place
@@ -67,7 +67,7 @@ class Settings:
         self.wifi_password = text(values, "wifi_password", 8, 63, "")
         self.broker = text(values, "broker", 1, 63)
         parts = self.broker.split(".")
-        if len(parts) != 4 or not all([part.isdigit() and int(part) < 256 for part in parts]):
+        if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
             what = (
                 "broker is an address in numbers, like 192.168.1.5, not %r: boards look up no names"
             )
@@ -80,7 +80,7 @@ class Settings:
         self.things = {}
         things = values.pop("things", {})
         for name in things if isinstance(things, dict) else [things]:
-            place = int(name) if isinstance(name, str) and name.isdigit() else name
+            place = int(name) if isinstance(name, str) and is_decimal(name) else name
             if name is things or not isinstance(things[name], dict):
                 raise ConfigError("things has a table for each place: [home.things.lamp]")
             try:

@@ -6,7 +6,7 @@ import pathlib
 import secrets
 import tomllib
 from collections.abc import Iterable
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 
 import tomlkit
@@ -15,6 +15,7 @@ from raftnow.collector.protocol import PORT
 from raftnow.firmware.collector_config import LINKS
 from raftnow.firmware.config import ROLES, Config, ConfigError
 from raftnow.firmware.radio.airtime import FAST
+from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.raft.auth import KeyRing, title
@@ -27,10 +28,6 @@ BYTES_MAX = 100_000  # of the file: three times what 223 boards take
 
 class ClusterError(UserError):
     """The cluster file cannot be used; the text says what to do."""
-
-
-class _WrongTable(Exception):
-    """A line of the file is in the wrong table; the text says where it belongs."""
 
 
 @dataclass
@@ -50,7 +47,7 @@ class BoardEntry:
 
     def __post_init__(self):
         if self.role not in ROLES:
-            raise ValueError("a board's role is %s, not %r" % (" or ".join(ROLES), self.role))
+            raise ConfigError("a board's role is %s, not %r" % (" or ".join(ROLES), self.role))
 
 
 @dataclass
@@ -113,19 +110,17 @@ class Cluster:
         except RecursionError:
             raise ClusterError("%s is not a cluster file: too many brackets" % path)
         try:
-            _check_tables(values)
+            cluster_schema.check(values)
             values["key"] = bytes.fromhex(values["key"])
             values["next_key"] = bytes.fromhex(values.get("next_key", ""))
             boards = [BoardEntry(chip, **b) for chip, b in values.pop("boards", {}).items()]
             cluster = cls(**values, boards=boards, path=pathlib.Path(path))
-            Config(cluster.collector_config())
-            nodes = [board.id for board in boards if board.role == ROLES[0]]
-            for node in [*nodes, *cluster.nodes]:
+            nodes = [board.id for board in boards if board.role == ROLES[0]] + cluster.nodes
+            for node in nodes or [1]:  # the settings are checked even before there is a node
                 Config(cluster.node_config(node))
-        except (ConfigError, _WrongTable) as error:
-            raise ClusterError("%s: %s" % (path, error))
-        except (AttributeError, KeyError, TypeError, ValueError) as error:
-            raise ClusterError("%s is not a cluster file: %s" % (path, error))
+            Config(cluster.collector_config())
+        except ValueError as error:  # ConfigError is one
+            raise ClusterError("%s: %s" % (path, cluster_schema.explain(error)))
         return cluster
 
     def save(self, path: str | os.PathLike = PATH) -> None:
@@ -228,17 +223,6 @@ class Cluster:
             "udp_host": self.host if self.host.startswith("127.") else "0.0.0.0",
             "udp_port": self.port,
         } | {name: self.settings[name] for name in ("txpower",) if name in self.settings}
-
-
-def _check_tables(values):
-    """Raise _WrongTable for a setting in the wrong table. People overlook that in TOML, a line
-    belongs to the last [table] above it."""
-    tables = [(values, Cluster), *((b, BoardEntry) for b in values.get("boards", {}).values())]
-    for table, kind in tables:
-        for name in table.keys() - {known.name for known in fields(kind)}:
-            raise _WrongTable("write '%s' below the line [settings]" % name)
-    for name in values.get("settings", {}).keys() & {known.name for known in fields(Cluster)}:
-        raise _WrongTable("write '%s' at the top of the file, above all lines in brackets" % name)
 
 
 def _password(key):

@@ -132,8 +132,8 @@ def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, place):
     "text, why",
     [
         ("a." * 40_000 + "b = 1", "a line with too many dots"),
-        (NOTED.replace("00" * 32, "00"), "key has 16 to 64 bytes"),
-        (TABLES.replace("nodes = [1]", "nodes = 'many'"), "id is a whole number"),
+        (NOTED.replace("00" * 32, "00"), "key must be 16 to 64 bytes"),
+        (TABLES.replace("nodes = [1]", "nodes = 'many'"), "'nodes' .* must be a list"),
     ],
 )
 def test_a_malicious_file_is_refused_at_once(file, text, why):

@@ -1,0 +1,148 @@
+"""The names and types in cluster.toml, with errors that say how to correct a mistake.
+
+Ranges are not checked here: the firmware's `Config` does that, on the host as on a board.
+"""
+
+import difflib
+import inspect
+import json
+import re
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from raftnow.firmware.config import ConfigError, parse_secret
+from raftnow.raft.settings import Settings
+
+
+class _Table(NamedTuple):
+    """`where`: its position in the file, in words. `types`: {name: the type of its value}."""
+
+    where: str
+    types: dict[str, type]
+    required: tuple[str, ...] = ()
+
+
+def _types(expected: type, names: str) -> dict[str, type]:
+    return dict.fromkeys(names.split(), expected)
+
+
+_TOP = _Table(
+    "at the top of the file, above all lines in brackets",
+    _types(str, "name key next_key rate host link ssid password")
+    | _types(int, "channel port generation key_number")
+    | _types(dict, "settings home boards")
+    | {"nodes": list, "faults": bool},
+    required=("name", "key", "nodes"),
+)
+_SETTINGS = _Table(
+    "below the line [settings]",
+    _types(int, "button led watchdog_s txpower bytes_max")
+    | {"led_low": bool}
+    | {name: type(one.default) for name, one in inspect.signature(Settings).parameters.items()},
+)
+_HOME = _Table(
+    "below the line [home]",
+    _types(str, "wifi wifi_password broker user password") | {"port": int, "things": dict},
+)
+_BOARD = _Table(
+    "below the line [boards.<MAC address>]",
+    {"role": str}
+    | _types(int, "id incarnation key_number")
+    | _types(bool, "is_ready has_forgotten"),
+    required=("role", "id"),
+)
+_TABLES = (_TOP, _SETTINGS, _HOME, _BOARD)
+
+_TYPE_NAMES = {
+    str: "a string in quotes",
+    int: "an integer, without quotes",
+    bool: "true or false, without quotes",
+    list: "a list, like [1, 2, 3]",
+    dict: "a table: a line in brackets, with its settings below",
+}
+# The firmware's errors begin with a name of config.json. These differ in cluster.toml.
+_NAMES_IN_FILE = {
+    "cluster": "name",
+    "udp_host": "host",
+    "udp_port": "port",
+    "voters": "nodes",
+    "id": "an id in nodes or [boards]",
+}
+
+
+def check(values: dict[str, Any]) -> None:
+    """Check the names and types of a parsed cluster file.
+
+    Raises:
+        ConfigError: For the first mistake. It quotes no value, which might be a secret.
+    """
+    _check_table(values, _TOP)
+    for name in ("key", "next_key"):
+        if values.get(name) or name == "key":
+            parse_secret(name, values[name])
+    for node in values["nodes"]:
+        _check_type("each id in nodes", node, int)
+    _check_table(values.get("settings", {}), _SETTINGS)
+    home = values.get("home", {})
+    _check_table(home, _HOME)
+    for key, options in home.get("things", {}).items():
+        _check_options(key, options)
+    for chip, board in values.get("boards", {}).items():
+        _check_type("%r in [boards]" % chip, board, dict)
+        where = "below the line [boards.%s]" % repr(chip)[1:-1]
+        _check_table(board, _BOARD._replace(where=where))
+
+
+def explain(error: ValueError) -> str:
+    """The text of an error of the firmware's `Config`, with the names of the cluster file."""
+    pattern = r"^(%s)( in voters)?\b" % "|".join(_NAMES_IN_FILE)
+    return re.sub(pattern, lambda name: _NAMES_IN_FILE[name[1]], str(error))
+
+
+def _check_table(values: dict[str, Any], table: _Table) -> None:
+    for name, value in values.items():
+        if name not in table.types:
+            raise ConfigError(_advice_for_unknown(name, table))
+        _check_type("%r %s" % (name, table.where), value, table.types[name])
+    for name in table.required:
+        if name not in values:
+            raise ConfigError("%r is missing: write it %s" % (name, table.where))
+
+
+def _check_type(what: str, value: object, expected: type) -> None:
+    if type(value) is not expected:  # not isinstance(): a bool is an int
+        raise ConfigError("%s must be %s" % (what, _TYPE_NAMES[expected]))
+
+
+def _check_options(key: str, options: object) -> None:
+    """The options of an entity go to Home Assistant as JSON, which has fewer types than TOML."""
+    what = "%r in [home.things]" % key
+    _check_type(what, options, dict)
+    for name, value in options.items():
+        try:
+            json.dumps(value, allow_nan=False)
+        except (TypeError, ValueError):
+            text = "%r of %s holds a date, a time, nan or inf: put that in quotes"
+            raise ConfigError(text % (name, what)) from None
+
+
+def _advice_for_unknown(name: str, table: _Table) -> str:
+    """In TOML, a line belongs to the last [table] above it, so other tables are searched, too."""
+    for other in _TABLES:
+        if name in other.types:
+            return "write %r %s" % (name, other.where)
+    if name in vars(Settings()):
+        return "%r is computed from other settings: remove it" % name
+    unknown = "unknown setting %r" % name
+    similar = _closest(name, (known for other in _TABLES for known in other.types))
+    if similar is None:
+        names = ", ".join(sorted(table.types))
+        return "%s %s: remove it, or use one of %s" % (unknown, table.where, names)
+    if similar in table.types:
+        return "%s: did you mean %r?" % (unknown, similar)
+    where = next(other.where for other in _TABLES if similar in other.types)
+    return "%s: did you mean %r? Write it %s" % (unknown, similar, where)
+
+
+def _closest(name: str, known: Iterable[str]) -> str | None:
+    return next(iter(difflib.get_close_matches(name.lower(), known, n=1)), None)

@@ -1,0 +1,147 @@
+"""Every mistake in cluster.toml is reported with the name of the setting and what to do."""
+
+import copy
+import datetime
+import inspect
+import json
+import re
+
+import pytest
+import tomlkit
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raftnow.firmware.config import Config
+from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.raft.settings import Settings
+
+SECRET = "5e" * 32
+VALID = {
+    "name": "garden",
+    "key": SECRET,
+    "next_key": "a7" * 32,
+    "nodes": [1, 2, 3],
+    "channel": 6,
+    "rate": "far",
+    "host": "",
+    "port": 5310,
+    "generation": 1,
+    "faults": False,
+    "key_number": 0,
+    "link": "station",
+    "ssid": "attic",
+    "password": "long enough",
+    "settings": {"button": 0, "led": 2, "led_low": True, "watchdog_s": 20, "txpower": 8}
+    | {"bytes_max": 1000}
+    | {name: value.default for name, value in inspect.signature(Settings).parameters.items()},
+    "home": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
+    | {"user": "me", "password": "secret", "things": {"lamp": {"component": "light"}}},
+    "boards": {
+        "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "key_number": 0}
+        | {"is_ready": True, "has_forgotten": False}
+    },
+}
+PYTHON_ERROR = re.compile(
+    r"argument|object|operand|literal|fromhex|indices|supported|NoneType|not a cluster file"
+)
+
+
+def paths(table, prefix=()):
+    for name, value in table.items():
+        yield (*prefix, name)
+        if isinstance(value, dict):
+            yield from paths(value, (*prefix, name))
+
+
+PATHS = list(paths(VALID))
+# All but the names that users choose: chips, keys of the store, and options of Home Assistant.
+FIXED_PATHS = [path for path in PATHS if "things" not in path[:-1] and path[-2:-1] != ("boards",)]
+WRONG_VALUES = ["", "x", "²", "².0.0.1", -1, 1 << 40, 1.5, True, [], [[]], ["x"], [0], {"x": 1}]
+WRONG_VALUES += [datetime.date(2026, 1, 1), float("nan")]
+DELETE = object()
+
+
+@pytest.fixture(scope="module")
+def load(tmp_path_factory):
+    """`load({path: value})` loads VALID with these changes; returns the error's text, or ""."""
+    file = tmp_path_factory.mktemp("schema") / "cluster.toml"
+
+    def load(changes):
+        values = copy.deepcopy(VALID)
+        for path, value in changes.items():
+            table = values
+            for name in path[:-1]:
+                table = table[name]
+            table[path[-1]] = value
+            if value is DELETE:
+                del table[path[-1]]
+        file.write_text(tomlkit.dumps(values))
+        try:
+            cluster = Cluster.load(file)
+        except ClusterError as error:
+            text = str(error).removeprefix(str(file))
+            assert "\n" not in text and SECRET[:8] not in text and not PYTHON_ERROR.search(text)
+            return text
+        for config in cluster.node_config(1), cluster.collector_config():
+            Config(json.loads(json.dumps(config, allow_nan=False)))  # what boards would get
+        return ""
+
+    return load
+
+
+def test_every_setting_of_a_node_is_accepted(load):
+    assert load({}) == ""
+    read_by_firmware = re.findall(r'\(values, "(\w+)"', inspect.getsource(Config))
+    assert set(read_by_firmware) <= {path[-1] for path in PATHS}
+
+
+@pytest.mark.parametrize("path", FIXED_PATHS, ids=".".join)
+def test_a_misspelled_name_gets_a_suggestion(load, path):
+    assert "did you mean '%s'?" % path[-1] in load({(*path[:-1], path[-1] + "x"): 1})
+
+
+@pytest.mark.parametrize("path", PATHS, ids=".".join)
+def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
+    for value in (*WRONG_VALUES, DELETE):
+        error = load({path: value})
+        assert not error or re.search(r"\b%s\b" % path[-1], error), (value, error)
+
+
+@pytest.mark.parametrize(
+    "path, value, advice",
+    [
+        (("settings", "promise_ms"), 500, "'promise_ms' is computed from other settings"),
+        (("key",), "abc", "32 to 128 hexadecimal digits"),
+        (("next_key",), "00", "next_key"),
+        (("settings", "chanel"), 1, "did you mean 'channel'? Write it at the top"),
+        (("settings", "id"), 1, "write 'id' below the line [boards."),
+        (("broker",), "10.0.0.1", "write 'broker' below the line [home]"),
+        (("home", "led"), 2, "write 'led' below the line [settings]"),
+        (("port",), 0, ": port is"),
+        (("settings", "zzz"), 1, "remove it, or use one of"),
+    ],
+)
+def test_error_says_what_to_do(load, path, value, advice):
+    assert advice in load({path: value})
+
+
+def test_a_key_of_other_digits_than_ascii_is_a_string(load):
+    assert load({("home", "things", "²"): {}}) == ""
+
+
+def test_settings_are_checked_before_there_are_nodes(load):
+    assert "led" in load({("nodes",): [], ("boards",): {}, ("settings", "led"): 99})
+
+
+names = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
+toml_values = st.recursive(
+    names | st.integers(-300, 70000) | st.floats() | st.booleans() | st.dates(),
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(names, inner, max_size=3),
+    max_leaves=4,
+)
+
+
+@given(st.sampled_from(PATHS), st.none() | names, toml_values)
+@settings(max_examples=200, deadline=None)
+def test_any_edit_gives_a_usable_file_or_a_clear_error(load, path, new_name, value):
+    load({path if new_name is None else (*path[:-1], new_name): value})
