@@ -1,5 +1,6 @@
 // Wires the page: pictures come from a source and are drawn, what a person does is ordered there.
 
+import { compile } from "./compile.js";
 import { packed, unpacked } from "./links.js";
 import { Ring, make, set } from "./ring.js";
 import { Cluster, Demo } from "./source.js";
@@ -190,10 +191,17 @@ async function teach({ examples, lessons }) {
   text.oninput = keep;
   text.onkeydown = indent;
   text.value = localStorage.getItem("program") ?? Object.values(examples)[0];
-  $("run").onclick = () => {
+  $("run").onclick = async () => {
     keep();
     $("printed").replaceChildren();
-    order("run", text.value);
+    // The simulated nodes run CPython, which accepts more than a board does.
+    const app = text.value;
+    const [mpy, said] = await compile("app.py", app, ["-O0", "-s", "app.py"]);
+    if (mpy) order("run", app);
+    else {
+      const line = said.match(/, line \d+/)?.[0] ?? "";
+      $("printed").textContent = `app.py${line}: ${said.trim().split("\n").pop()}`;
+    }
   };
   $("share").onclick = async () => {
     const link = new URL(`#program=${await packed(text.value)}`, location);

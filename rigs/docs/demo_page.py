@@ -2,7 +2,7 @@
 
     python -m rigs.docs.demo_page build/site/try
 
-Python for browsers and AES come from npm, by the hashes in package-lock.json.
+Python for browsers, AES and mpy-cross come from npm, by the hashes in package-lock.json.
 """
 
 import contextlib
@@ -23,6 +23,7 @@ LOCK = Path(__file__).with_name("npm")
 PYODIDE = ("pyodide.mjs", "python_stdlib.zip", "package.json")
 PACKED = ("pyodide.asm.mjs", "pyodide.asm.wasm")  # python.js unpacks them
 NOBLE = ("aes.js", "utils.js", "_polyval.js", "LICENSE")
+COMPILER = ("mpy-cross-v6.js", "mpy-cross-v6.wasm")  # compile.js loads them on first use
 OURS = ("raftnow/__init__.py", "raft", "firmware", "collector", "examples", "host_ui/__init__.py")
 OURS += ("host_ui/client", "host_ui/model", "host_ui/page")
 OURS += ("tools/__init__.py", "tools/build.py", "tools/sim", "tools/demo")
@@ -66,11 +67,14 @@ def make(folder: Path) -> int:
     """Put the page into the new `folder`; returns how many bytes a browser loads."""
     shutil.copytree(PAGE, folder, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
     with packages() as modules:
-        for name, files in (("pyodide", PYODIDE), ("noble", NOBLE)):
-            source = modules / ("@noble/ciphers" if name == "noble" else name)
+        for name, source, files in (
+            ("pyodide", "pyodide", PYODIDE),
+            ("noble", "@noble/ciphers", NOBLE),
+            ("mpy-cross", "@pybricks/mpy-cross-v6/build", COMPILER),
+        ):
             (folder / name).mkdir()
             for file in files:
-                shutil.copy(source / file, folder / name)
+                shutil.copy(modules / source / file, folder / name)
         for file in PACKED:
             packed = gzip.compress((modules / "pyodide" / file).read_bytes(), mtime=0)
             (folder / "pyodide" / (file + ".packed")).write_bytes(packed)
@@ -78,7 +82,8 @@ def make(folder: Path) -> int:
         lock["packages"] = {}  # none is loaded
         (folder / "pyodide" / "pyodide-lock.json").write_text(json.dumps(lock))
     pack(folder / "raftnow.zip", OURS, PACKAGES)
-    size = sum(file.stat().st_size for file in folder.rglob("*") if file.is_file())
+    at_start = (file for file in folder.rglob("*") if file.is_file() and file.name not in COMPILER)
+    size = sum(file.stat().st_size for file in at_start)
     (folder / "source.json").write_text(json.dumps({"bytes": size}))
     return size
 

@@ -17,17 +17,12 @@ OURS = ("boot.py", "tools/boards", "tools/install")
 # Packages that tools/boards imports. esptool cannot be imported without those of its command line.
 PACKAGES = ("esptool", "mpremote", "pyserial", "esp-pylib", "intelhex")
 PACKAGES += ("rich-click", "click", "rich")
-COMPILER = ("mpy-cross-v6.js", "mpy-cross-v6.wasm")
 
 
 def make(folder: Path) -> None:
     """Write the page without its images to the new `folder`."""
     shutil.copytree(PAGE, folder, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
     demo_page.pack(folder / "install.zip", OURS, PACKAGES)
-    with demo_page.packages() as modules:
-        (folder / "mpy-cross").mkdir()
-        for name in COMPILER:
-            shutil.copy(modules / "@pybricks/mpy-cross-v6/build" / name, folder / "mpy-cross")
     python = json.loads((folder.parent / "try" / "source.json").read_text())["bytes"]
     size = python + (folder / "install.zip").stat().st_size
     (folder / "source.json").write_text(json.dumps({"bytes": size}))

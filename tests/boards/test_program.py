@@ -3,23 +3,27 @@
 import re
 
 import pytest
+from typer.testing import CliRunner
 
 from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.program import MODULES, load
 from raftnow.tools.build import ROOT
+from raftnow.tools.cli import main as cli
 
 MAIN = "async def main(cluster):\n    pass\n"
+CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for key in 'ab'])\n"
 
 
 @pytest.mark.parametrize(
     "source, why",
     [
         ("x = = 1\n", "lamp.py, line 1: SyntaxError"),
+        (CPYTHON_ONLY, "lamp.py, line 2: SyntaxError"),
         ("def main(cluster):\n    pass\n", "lamp.py has no 'async def main(cluster)'"),
         ("import os, numpy\n" + MAIN, "lamp.py, line 1: boards have no module numpy"),
         (
             "\nfrom raftnow.firmware.nothing import x\n" + MAIN,
-            "line 2: boards have no module firmware.noth",
+            "line 2: boards have no module raftnow.firmware.noth",
         ),
         (
             "x = %r\n" % ("long" * 9000) + MAIN,
@@ -27,10 +31,11 @@ MAIN = "async def main(cluster):\n    pass\n"
         ),
     ],
 )
-def test_a_program_that_boards_could_not_run_is_refused(tmp_path, source, why):
+@pytest.mark.parametrize("is_source", [False, True])
+def test_a_program_that_boards_could_not_run_is_refused(tmp_path, source, why, is_source):
     (tmp_path / "lamp.py").write_text(source)
     with pytest.raises(BoardError, match=re.escape(why) if "\\" not in why else why):
-        load(tmp_path / "lamp.py")
+        load(tmp_path / "lamp.py", is_source)
 
 
 @pytest.mark.parametrize(
@@ -123,3 +128,10 @@ def test_examples_can_be_pushed():
     for path in (ROOT / "examples").glob("*.py"):
         if "async def main" in path.read_text():
             assert len(load(path).image) < 4096
+
+
+@pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
+def test_commands_reject_an_app_that_only_cpython_compiles(tmp_path, command):
+    (tmp_path / "lamp.py").write_text(CPYTHON_ONLY)
+    done = CliRunner().invoke(cli.app, [*command.split(), "--app", str(tmp_path / "lamp.py")])
+    assert done.exit_code == 1 and "lamp.py, line 2: SyntaxError" in str(done.exception)

@@ -110,7 +110,7 @@ def test_boards_become_a_cluster_that_grows_and_runs_a_program(page, usb, bench,
 
 def test_programs_are_compiled_to_the_same_bytes(page, folder):
     compiled = """async (source) => {
-        const { compile } = await import("./compile.js");
+        const { compile } = await import("../try/compile.js");
         const [mpy, said] = await compile("app.py", source, ["-O0", "-s", "app.py"]);
         return mpy ? [...mpy] : said;
     }"""
@@ -140,6 +140,20 @@ def test_a_board_without_reset_lines_has_buttons(page, usb):
     page.click("#create")
     usb.cut_reset("board1")
     assert "hold the board's BOOT" in install(page, usb, "board1")
+    usb.press_reset("board1", boot=True)
+    page.click("#go")
+    page.locator("#said").get_by_text("press RESET").wait_for()
+    usb.press_reset("board1")
+    page.wait_for_selector("#go:enabled")
+    assert "It is up" in page.inner_text("#outcome"), page.inner_text("#trouble")
+
+
+@pytest.mark.parametrize("bench", [1], indirect=True)
+def test_an_adapter_without_high_speed_or_reset_lines_works(page, usb):
+    page.click("#create")
+    usb.limit("board1")
+    usb.press_reset("board1", boot=True)
+    assert "115200 baud" in install(page, usb, "board1")
     usb.press_reset("board1", boot=True)
     page.click("#go")
     page.locator("#said").get_by_text("press RESET").wait_for()

@@ -105,3 +105,25 @@ def test_boards_that_a_program_holds_begin_anew(page, address):
     page.get_by_text("The boards start again").wait_for()
     page.wait_for_selector("body:not(.gone)")
     leader(page)
+
+
+def test_an_app_that_only_cpython_compiles_is_rejected(page, address):
+    page.goto(address)
+    page.click("#begin")
+    leader(page)
+    page.click("#tab-program")
+    page.fill("#source", "async def main(c):\n    print('ran', [await c.get(k) for k in 'ab'])\n")
+    page.click("#run")
+    page.wait_for_function("printed.textContent")
+    assert page.text_content("#printed").startswith("app.py, line 2: SyntaxError")
+
+
+def test_a_frozen_tab_is_not_mistaken_for_a_blocking_app(page, address):
+    """After a freeze, an overdue timer fires before the worker's next message."""
+    page.clock.install()
+    page.goto(address)
+    page.click("#begin")
+    leader(page)
+    page.evaluate("() => { Worker.prototype.terminate = () => (self.terminated = true); }")
+    page.clock.fast_forward("01:00:00")
+    assert not page.evaluate("self.terminated")

@@ -11,7 +11,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.programs import Push
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.source import check_program_size, checked, compiled
+from raftnow.tools.boards.source import check_program_size, compiled
 
 PUSH_S = 120
 SOURCE_MAX = PIECES_MAX * FREE_IN_PIECE
@@ -33,16 +33,16 @@ class Program(NamedTuple):
 
 
 def load(path: Path, is_source: bool = False) -> Program:
-    """Load the program in a file, or in a folder of files, of which one has `main`. `is_source`: do
-    not compile it, for simulated boards. Raises BoardError, with file and line, if boards could not
-    run it."""
+    """Load the program in a file, or in a folder of files, of which one has `main`. `is_source`:
+    pack the source, for simulated boards; it must compile for real ones all the same. Raises
+    BoardError, with file and line, if boards could not run it."""
     files = sorted(path.glob("*.py")) if path.is_dir() else [path]
     for file in files:
         if not re.fullmatch(r"[\w-]+\.py", file.name):
             raise BoardError("%s: rename it: use letters and digits, and .py at the end" % file)
         if _is_there(file.stem, ()):
             raise BoardError("%s: boards already have a module of this name: rename yours" % file)
-    modules = {f.stem: checked(f) if is_source else compiled(f, f.name) for f in files}
+    modules = {f.stem: compiled(f, f.name) for f in files}
     trees = {file.stem: ast.parse(file.read_bytes()) for file in files}
     first = [name for name, tree in trees.items() if _has_main(tree)]
     if len(first) != 1:
@@ -52,10 +52,13 @@ def load(path: Path, is_source: bool = False) -> Program:
         _check_imports(file, trees[file.stem], modules)
     names = sorted(modules, key=lambda name: (name != first[0], name))
     program = pack(first[0] + ".py", {name: modules[name] for name in names})
-    size = len(program.image)
+    check_program_size(program.name, len(program.image))
     if not is_source:
-        check_program_size(program.name, size)
-    elif size > SOURCE_MAX:
+        return program
+    sources = {file.stem: file.read_bytes() for file in files}
+    program = pack(program.name, {name: sources[name] for name in names})
+    size = len(program.image)
+    if size > SOURCE_MAX:
         text = "%s: it has %.1f KB, and simulated boards accept %d KB: leave something out"
         raise BoardError(text % (program.name, size / 1024, SOURCE_MAX // 1024))
     return program

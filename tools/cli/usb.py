@@ -53,10 +53,13 @@ def flash(
     run it again at any time. docs/first-boards.md explains each step.
     """
     module = import_extra("raftnow.tools.boards.flash")
-    from raftnow.tools.boards import firmware, ports
+    from raftnow.tools.boards import firmware, ports, provision
     from raftnow.tools.boards.talk import Talk
 
     if dry_run:
+        if app:
+            size = sum(map(len, provision.program(app).values()))
+            progress("%s: %.1f KB when compiled" % (app.name, size / 1024))
         for line in firmware.rehearse():
             progress(line)
         return

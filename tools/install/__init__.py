@@ -2,7 +2,6 @@
 
 index.html    what a person sees
 install.js    wires it: starts Python, and lets the person choose a port
-compile.js    MicroPython's compiler
 browser.py    what the page asks for: a cluster file, a board
 webserial.py  pyserial over Web Serial, for esptool and mpremote
 """

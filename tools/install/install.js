@@ -2,7 +2,7 @@
 
 import { begin } from "../try/python.js";
 import { make, set } from "../try/ring.js";
-import { compile } from "./compile.js";
+import { compile } from "../try/compile.js";
 
 const ESPRESSIF = 0x303a; // a chip with USB of its own: that goes away while it restarts
 const BACK_MS = 4000;

@@ -1,0 +1,29 @@
+// MicroPython's compiler, mpy-cross. It is downloaded on first use.
+
+const beside = (name) => new URL(`mpy-cross/${name}`, import.meta.url).href;
+const OFFLINE = "The compiler could not be downloaded: are you online? Then try again.";
+
+const load = () =>
+  new Promise((onload, onerror) =>
+    document.head.append(
+      Object.assign(document.createElement("script"), { src: beside("mpy-cross-v6.js"), onload, onerror }),
+    ),
+  );
+
+/** [the .mpy file, or undefined; what the compiler said] of the module `name` with this `source`. */
+export async function compile(name, source, options) {
+  try {
+    if (!self.MpyCross) await load();
+  } catch {
+    return [undefined, OFFLINE];
+  }
+  return new Promise((done) => {
+    MpyCross({
+      arguments: [...options, name],
+      inputFileContents: source,
+      locateFile: beside,
+      onAbort: () => done([undefined, OFFLINE]),
+      callback: (status, mpy, out, errors) => done([mpy, [...out, ...errors].join("\n")]),
+    });
+  });
+}
