@@ -105,11 +105,16 @@ class Programs:
         self._numbers.set(nvs.PROGRAM, program)
         # `program` and `before` are the same only after the leader has given up a newer program.
         self.rollback_error = self._error if program == before else b""
+        self._error = b""
         self.runs = program
         self._since_ms = now_ms
         self._reports_left = 0
         self._fails_on.clear()
         self.deployment().remove_old()
+
+    def is_outdated(self) -> bool:
+        """True if the cluster runs another app than this node, which is still fetching it."""
+        return self._driver.raft.sessions.shared[1] != self.runs
 
     # What the runner of programs reports.
 
@@ -122,20 +127,26 @@ class Programs:
     def failed(self, text):
         """The program has failed with the error `text`. Tells everybody now, and each PC that asks
         later. Cuts `text` to fit into a frame. Empty: the error is over."""
-        self._error = text.encode()[:FREE_IN_STATUS]
+        self._error = text.replace("\n", " ").encode()[:FREE_IN_STATUS]
         self._driver.requests.announce(codes.PROGRAM)
 
     def status(self, now_ms):
         """The answer to a POLL for PROGRAM: HEAD, the bits of missing pieces, the name of the
-        module that runs, a newline, and its error. If a newer program was given up, and this one
-        has no error, there are two newlines and the error of the newer one."""
+        module that runs, a newline, and its error. If a newer app was rolled back, another newline
+        and the error of that app follow. Both errors are cut to fit into one frame."""
         deployment = self._deployment
         coming, missing, free_kb = (0, b"", 0) if deployment is None else deployment.progress()
         _, program, before, _, _ = self._driver.raft.sessions.shared
         since_s = (now_ms - self._since_ms) // 1000
         head = pack(HEAD, self.runs, program, before, coming, since_s, free_kb, len(missing))
-        text = self._error or self.rollback_error and b"\n" + self.rollback_error
-        return (head + missing + self._module.encode() + b"\n" + text)[:FREE_IN_STATUS]
+        head += missing + self._module.encode() + b"\n"
+        text = self._error
+        if self.rollback_error:
+            # The newer error matters more. The older one keeps enough for its file and line.
+            free = max(0, FREE_IN_STATUS - len(head) - 1)
+            text = text[: max(free // 4, free - len(self.rollback_error))]
+            text += b"\n" + self.rollback_error
+        return (head + text)[:FREE_IN_STATUS]
 
     def works(self):
         """The program has run well for a minute: do not return to the one before any more."""

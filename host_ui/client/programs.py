@@ -60,10 +60,11 @@ class Running:
     @property
     def complaint(self) -> str:
         """A problem that the user should know; empty: there is none."""
-        if self.error or not self.failed:
+        if not self.failed:
             return self.error
         text = "the new program failed (%s), so the boards went back to %s"
-        return text % (self.failed, self.name or "none")
+        text %= (self.failed, self.name or "none")
+        return "%s, which fails too (%s)" % (text, self.error) if self.error else text
 
     def share(self, size: int) -> float | None:
         """How much of the next program, of `size` bytes, has arrived, 0 to 1; None: all of it."""
@@ -79,10 +80,10 @@ class Running:
         runs, shall_run, before, coming, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
         missing = frozenset(FREE_IN_PIECE * n for n in range(bits.bit_length()) if bits >> n & 1)
-        module, _, error = data[size + length :].decode(errors="replace").partition("\n")
-        text = ("", error[1:]) if error.startswith("\n") else (error, "")
+        module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
+        error, _, failed = errors.partition("\n")
         name = module and module + ".py"
-        return cls(runs, shall_run, before, coming, missing, free_kb, since_s, name, *text)
+        return cls(runs, shall_run, before, coming, missing, free_kb, since_s, name, error, failed)
 
 
 class Push:

@@ -143,3 +143,13 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
         "board 2: done",
         "board 3: no answer within 5 s, so the fault is not in effect on this board",
     ]
+
+
+@pytest.mark.slow
+def test_a_push_over_a_faulty_app_prints_the_error_of_the_new_one(demo, tmp_path):
+    demo.world.own_program = {"old": b"async def main(cluster):\n  old_name\n"}
+    new, file = tmp_path / "new.py", str(demo.cluster.path)
+    new.write_text("async def main(cluster):\n  new_name\n")
+    done = CliRunner().invoke(cli.app, ["app", "push", str(new), "--cluster", file])
+    assert done.exit_code == 1 and "went back" in done.output
+    assert "new.py line 2: NameError" in done.output and "old_name" not in done.output

@@ -73,15 +73,16 @@ def pack(name: str, modules: dict[str, bytes]) -> Program:
     return Program(name, image, number_of(hashlib.sha256(image).digest()))
 
 
-def push(link: Link, program: Program, boards: list[int]) -> None:
-    """Send it to these `boards`, which do not run it yet. Raises BoardError if most do not get
-    it."""
+def push(link: Link, program: Program, boards: list[int]) -> list[int]:
+    """Send it to these `boards`, which do not run it yet, and return those that have it now. Raises
+    BoardError if most do not get it."""
     pushed = Push(link.client, program.number, program.image, boards)
     if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
         text = "the boards did not get the whole program in %d s; nothing has changed: try again"
         raise BoardError(text % PUSH_S)
     if pushed.problem:
         raise BoardError("nothing has changed: " + pushed.problem)
+    return pushed.holds
 
 
 def _has_main(tree):

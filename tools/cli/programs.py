@@ -9,7 +9,7 @@ import typer
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import say
 from raftnow.host_ui.client.programs import Running, complaint_texts
-from raftnow.raft.message import ORDER_RUN, PROGRAM, STALE
+from raftnow.raft.message import LINEARIZABLE, ORDER_RUN, PROGRAM, STALE, VOTER
 from raftnow.tools.boards.patch import look as look_at_firmware
 from raftnow.tools.boards.program import load
 from raftnow.tools.boards.program import push as send
@@ -57,8 +57,8 @@ def push(
         program = load(file, is_source=firmware is not None and not firmware.hashes)
         size_kb = len(program.image) / 1024
         progress("%s: %.1f KB for %d boards" % (program.name, size_kb, len(members)))
-        send(link, program, list(members))
-        change(link, members, program.number)
+        holders = send(link, program, list(members))
+        change(link, members, holders, program.number)
 
 
 @app.command()
@@ -66,27 +66,57 @@ def back(cluster: ClusterFile = ""):
     """Go back to the previous program. Run it again to undo that."""
     with connect(cluster) as link:
         members = link.present()
-        told = look(link, members)[link.wait_leader(ANSWER_S)]
+        found = look(link, members)
+        told = found[link.wait_leader(ANSWER_S)]
         if told is None or told.before == told.shall_run:
             fail("there is no previous program: use 'raftnow app push' to run another one")
-        change(link, members, told.before)
+        change(link, members, [node for node in members if found[node]], told.before)
 
 
-def change(link: Link, members: list[int], number: int):
-    """Make all boards run program `number`, show the result, and end."""
+def change(link: Link, members: list[int], holders: list[int], number: int):
+    """Make all nodes run app `number`, show the result, and exit.
+
+    Args:
+        holders: The members that are up and have the app. It counts as a failure if a voter among
+            them goes silent; a learner may be asleep.
+    """
+    roles = link.members()
+    expected = [node for node in holders if roles.get(node) == VOTER]
     link.order(ORDER_RUN, number, ANSWER_S)
     for _ in range(LOOKS):
         link.run(lambda: False, FAILS_S)
         found = look(link, members)
-        if any(told and told.shall_run != number for told in found.values()):
-            failed = {node: told and (told.failed or told.error) for node, told in found.items()}
-            say("\n".join(complaint_texts(failed)))
-            fail("it fails on most boards, so all boards went back to the previous program")
-        is_well = not any(told and told.error for told in found.values())
+        if _runs_another_app(link, found, number):
+            _fail_as_replaced(found, number)
+        is_well = all(found[node] and found[node].runs == number for node in expected)
+        is_well = is_well and not any(told and told.error for told in found.values())
         if is_well:
             break
     say("\n".join(lines(found)))
     raise typer.Exit(0 if is_well else 1)
+
+
+def _runs_another_app(link: Link, found: dict[int, Running | None], number: int) -> bool:
+    """True if the cluster's app is certainly not `number`. A node that has just restarted reports
+    an old number, so its answer is confirmed by a linearizable read."""
+    for node, report in found.items():
+        if report and report.shall_run != number:
+            confirmed = link.read(node, ANSWER_S, LINEARIZABLE, PROGRAM).values
+            if confirmed:
+                return confirmed.shall_run != number
+    return False
+
+
+def _fail_as_replaced(found: dict[int, Running | None], number: int) -> None:
+    """Show the errors of app `number`, and none of the app that runs instead; exit."""
+    errors = {
+        node: report and (report.error if report.runs == number else report.failed)
+        for node, report in found.items()
+    }
+    if not any(errors.values()):
+        fail("the nodes run another app, and report no error of this one: try again")
+    say("\n".join(complaint_texts(errors)))
+    fail("it fails on most boards, so all boards went back to the previous program")
 
 
 def look(link: Link, members: list[int]) -> dict[int, Running | None]:

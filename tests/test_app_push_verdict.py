@@ -1,0 +1,67 @@
+"""`raftnow app push` says only what the answers of the nodes prove."""
+
+from types import SimpleNamespace
+
+import pytest
+import typer
+
+from raftnow.host_ui.client.programs import Running
+from raftnow.raft.message import LEARNER, LINEARIZABLE, VOTER
+from raftnow.tools.cli import programs
+
+OLD, NEW = 11, 22
+ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
+
+
+def report(runs, shall_run, error="", failed=""):
+    return Running(runs, shall_run, OLD, 0, frozenset(), 0, 0, "app.py", error, failed)
+
+
+WORKS = report(NEW, NEW)
+
+
+def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
+    """(exit code, output) if the nodes give these `answers`, and the cluster runs `current`."""
+
+    def read(node, time, level, part):
+        values = report(current, current) if level == LINEARIZABLE else answers[node - 1]
+        return SimpleNamespace(node=node, finished=True, values=values)
+
+    link = SimpleNamespace(
+        order=lambda *order: None,
+        run=lambda *until: None,
+        now_ms=lambda: 0,
+        members=lambda: ROLES,
+        read=read,
+        client=SimpleNamespace(read=read),
+    )
+    with pytest.raises((typer.Exit, SystemExit)) as ended:
+        programs.change(link, list(ROLES), list(holders), NEW)
+    code = ended.value.code if ended.type is SystemExit else ended.value.exit_code
+    return code, "".join(capsys.readouterr())
+
+
+def test_a_node_that_has_just_restarted_does_not_prove_a_rollback(capsys):
+    code, output = verdict(capsys, [WORKS, report(NEW, 0), WORKS])
+    assert code == 0 and "went back" not in output
+
+
+def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
+    answers = [report(OLD, OLD, "old error", "new error"), report(OLD, OLD, "old error"), None]
+    code, output = verdict(capsys, answers, current=OLD)
+    assert code == 1 and "went back" in output and "new error" in output
+    assert "old error" not in output
+
+
+def test_a_lost_request_is_not_called_a_rollback(capsys):
+    code, output = verdict(capsys, 3 * [report(OLD, OLD)], current=OLD)
+    assert code == 1 and "went back" not in output and "try again" in output
+
+
+@pytest.mark.parametrize("answer", [None, report(OLD, NEW)])
+def test_a_voter_that_goes_silent_or_keeps_the_old_app_is_a_failure(capsys, answer):
+    assert verdict(capsys, [WORKS, answer, WORKS])[0] == 1
+
+
+def test_a_learner_that_sleeps_and_a_voter_that_was_off_are_no_failure(capsys):
+    assert verdict(capsys, [WORKS, None, None], holders=(1, 3))[0] == 0
