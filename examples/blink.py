@@ -14,7 +14,10 @@ HALF_MS = 500  # on, and then off
 
 async def main(cluster):
     led = Pin(LED, Pin.OUT, value=0)
-    while True:
-        now_ms = cluster.clock_ms()
-        led.value(now_ms // HALF_MS % 2)
-        await asyncio.sleep_ms(HALF_MS - now_ms % HALF_MS)
+    try:
+        while True:
+            now_ms = cluster.clock_ms()
+            led.value(now_ms // HALF_MS % 2)
+            await asyncio.sleep_ms(HALF_MS - now_ms % HALF_MS)
+    finally:  # the app is replaced, or has failed
+        led.off()

@@ -20,15 +20,18 @@ async def main(cluster):
     button = Pin(BUTTON, Pin.IN, Pin.PULL_UP)
     buzzer = PWM(Pin(BUZZER), freq=TONES_HZ[0], duty_u16=0)
     heard = await cluster.get(RINGS, STALE)
-    while True:
-        if not button.value():
-            await cluster.add(RINGS, 1)
-        rings = await cluster.get(RINGS, STALE)
-        if rings != heard:
-            heard = rings
-            for tone_hz in TONES_HZ:
-                buzzer.freq(tone_hz)
-                buzzer.duty_u16(32768)
-                await asyncio.sleep(TONE_S)
-            buzzer.duty_u16(0)
-        await asyncio.sleep(0.05)
+    try:
+        while True:
+            if not button.value():
+                await cluster.add(RINGS, 1)
+            rings = await cluster.get(RINGS, STALE)
+            if rings != heard:
+                heard = rings
+                for tone_hz in TONES_HZ:
+                    buzzer.freq(tone_hz)
+                    buzzer.duty_u16(32768)
+                    await asyncio.sleep(TONE_S)
+                buzzer.duty_u16(0)
+            await asyncio.sleep(0.05)
+    finally:  # the app is replaced, or has failed
+        buzzer.deinit()

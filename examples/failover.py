@@ -15,6 +15,9 @@ RELAY = 5
 async def main(cluster):
     relay = Pin(RELAY, Pin.OUT, value=0)
     cluster.on_quorum_lost(relay.off)  # safe: no majority, so no pump
-    while True:
-        relay.value(cluster.is_leader)
-        await asyncio.sleep(0.05)
+    try:
+        while True:
+            relay.value(cluster.is_leader)
+            await asyncio.sleep(0.05)
+    finally:  # the app is replaced, or has failed
+        relay.off()

@@ -9,9 +9,12 @@ from raftnow.raft.message import STALE
 
 async def main(cluster):
     lamp, button = Pin(2, Pin.OUT), Pin(0, Pin.IN, Pin.PULL_UP)
-    while True:
-        lamp.value(await cluster.get("lamp", STALE))
-        if not button.value():
-            await cluster.set("lamp", 1 - lamp.value())
-            await asyncio.sleep(0.5)
-        await asyncio.sleep(0.05)
+    try:
+        while True:
+            lamp.value(await cluster.get("lamp", STALE))
+            if not button.value():
+                await cluster.set("lamp", 1 - lamp.value())
+                await asyncio.sleep(0.5)
+            await asyncio.sleep(0.05)
+    finally:  # the app is replaced, or has failed
+        lamp.off()

@@ -16,14 +16,18 @@ COLOURS = ((1, 0, 0), (1, 1, 0), (0, 1, 0), (0, 1, 1), (0, 0, 1), (1, 0, 1))
 
 async def main(cluster):
     lights = NeoPixel(Pin(PIN), LIGHTS)
-    while True:
-        now_ms = cluster.clock_ms()
-        ids = sorted([member for member, _ in cluster.members])
-        step = now_ms // STEP_MS
-        place = step % (LIGHTS * len(ids)) - LIGHTS * ids.index(cluster.me)
-        colour = COLOURS[step // (LIGHTS * len(ids)) % len(COLOURS)]
+    try:
+        while True:
+            now_ms = cluster.clock_ms()
+            ids = sorted([member for member, _ in cluster.members])
+            step = now_ms // STEP_MS
+            place = step % (LIGHTS * len(ids)) - LIGHTS * ids.index(cluster.me)
+            colour = COLOURS[step // (LIGHTS * len(ids)) % len(COLOURS)]
+            lights.fill((0, 0, 0))
+            if 0 <= place < LIGHTS:
+                lights[place] = [BRIGHT * part for part in colour]
+            lights.write()
+            await asyncio.sleep(STEP_MS / 1000)
+    finally:  # the app is replaced, or has failed
         lights.fill((0, 0, 0))
-        if 0 <= place < LIGHTS:
-            lights[place] = [BRIGHT * part for part in colour]
         lights.write()
-        await asyncio.sleep(STEP_MS / 1000)

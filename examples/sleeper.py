@@ -1,9 +1,11 @@
 """A display on a battery: it wakes up, shows the present value, and sleeps again.
 
-Such a board should not vote: while it sleeps, it would be missing for a majority. raftnow only lets
-boards vote that were on for a minute (`promote_ms`). After each sleep, the leader sends what the
-board has missed, and `get` waits for that.
+Only a learner may sleep: a sleeping voter would be missing from the quorum, so the firmware refuses
+that. A new node joins as a learner, and is only promoted after it has been up for a minute
+(`promote_ms`). After each sleep, the leader sends what the node has missed, and `get` waits for it.
 """
+
+import asyncio
 
 import machine
 
@@ -14,8 +16,12 @@ PERIOD_MS = 60_000
 
 
 async def main(cluster):
-    try:
-        print("set-point", await cluster.get(SET_POINT))
-    except NoLeader:
-        print("no leader")
-    machine.deepsleep(PERIOD_MS)
+    while True:
+        try:
+            print("set-point", await cluster.get(SET_POINT))
+        except NoLeader:
+            print("no leader")
+        if (cluster.me, True) not in cluster.members:
+            machine.deepsleep(PERIOD_MS)
+        print("this node is a voter, so it stays awake")
+        await asyncio.sleep_ms(PERIOD_MS)

@@ -24,12 +24,15 @@ async def main(cluster):
     sensor = DS18X20(OneWire(Pin(SENSOR)))
     rom = sensor.scan()[0]
     before = None
-    while True:
-        sensor.convert_temp()
-        await asyncio.sleep(MEASURES_S)
-        wish = COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
-        if wish != before:  # the knob was turned, or this board has just started
-            if before is not None:
-                await cluster.set(GOAL, wish)
-            before = wish
-        heater.value(sensor.read_temp(rom) < await cluster.get(GOAL, STALE))
+    try:
+        while True:
+            sensor.convert_temp()
+            await asyncio.sleep(MEASURES_S)
+            wish = COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
+            if wish != before:  # the knob was turned, or this board has just started
+                if before is not None:
+                    await cluster.set(GOAL, wish)
+                before = wish
+            heater.value(sensor.read_temp(rom) < await cluster.get(GOAL, STALE))
+    finally:  # the app is replaced, or has failed
+        heater.off()

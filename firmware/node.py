@@ -24,6 +24,7 @@ class Node:
 
     def __init__(self, driver, radio, watchdog, led):
         self.driver = driver
+        self.has_run_app = False  # since the boot
         self._radio = radio
         self._watchdog = watchdog
         self._led = led
@@ -35,12 +36,9 @@ class Node:
         self._is_quiet = driver.is_quiet
         self._radio_check = RadioCheck(radio)
 
-    def run(self, program, lasts_ms=None):
-        """Run until this board is to run another program than `program`, or for `lasts_ms`."""
-        began_ms = supervisor.clock.now_ms()
+    def run(self, program):
+        """Run until this board is to run another program than `program`."""
         while self.driver.programs.runs == program:
-            if lasts_ms is not None and supervisor.clock.now_ms() - began_ms >= lasts_ms:
-                return
             self.step()
 
     def stop(self):
@@ -67,7 +65,8 @@ class Node:
         may_be_alone = driver.raft.leader != NOBODY or driver.channels.is_held
         failure = self._radio_check.failure(now_ms, may_be_alone)
         if failure is not None:
-            supervisor.restart(failure)
+            # An app may have switched off the radio. If that repeats, the node starts without it.
+            supervisor.restart(failure, is_crash=self.has_run_app)
         wait_ms = due_ms - supervisor.clock.now_ms()
         if wait_ms > _AWAKE_MS and not driver.expects_frames():
             # Unlike poll(), ipoll() makes no list. On a chip it only looks every 10 ms.

@@ -49,9 +49,9 @@ def _run(node):
         while True:
             if node.driver.programs.runs or _has_program():
                 # With asyncio, which only programs need.
-                from raftnow.firmware.programs.runner import Runner
+                from raftnow.firmware.programs.board_runner import BoardPlatform
 
-                Runner(node).run(is_start)
+                BoardPlatform(node, is_start).run_until_replaced()
             else:
                 node.driver.programs.started("")
                 node.run(node.driver.programs.runs)
@@ -118,5 +118,5 @@ def _light(pin, is_low):
 
 
 def _has_program():
-    """True if this board has a program of its own (firmware.programs.runner)."""
+    """True if this board has a program of its own (firmware.programs.board_runner)."""
     return any(name in os.listdir("/") for name in _PROGRAMS)

@@ -66,6 +66,10 @@ class Crashes:
         """Crashes since the firmware last ran well."""
         return self.get("crashes")
 
+    def is_last_try(self) -> bool:
+        """True if one more crash would leave the board at the prompt."""
+        return self.in_a_row() >= MANY - 1
+
     def are_many(self):
         """True after MANY crashes in a row, but only once: the next boot tries again."""
         if self.in_a_row() < MANY:

@@ -92,15 +92,13 @@ def log_error(error, whose=""):
     _log(text, lambda stream: sys.print_exception(error, stream))
 
 
-def is_last_try():
-    """True if one more crash would leave the board at the prompt."""
-    return _get_crashes().in_a_row() == crashes.MANY - 1
-
-
-def restart(why):
-    """Restart the board on purpose. That is logged, but is not a crash."""
+def restart(why, is_crash=False):
+    """Restart the board on purpose. That is logged, and counted only if `is_crash` is set."""
     _log("restarts: " + why)
-    _get_crashes().ended()
+    if is_crash:
+        _get_crashes().crashed()
+    else:
+        _get_crashes().ended()
     machine.reset()
 
 

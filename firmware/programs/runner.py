@@ -1,292 +1,369 @@
-"""Runs a program beside the node: the one that the cluster gave its boards, or the board's own
-/app.py. Whatever the program does, the node goes on.
+"""The life cycle of an app, the same on boards and on simulated nodes. Whatever the app does, the
+node keeps running.
 
-If a program raises, also in a callback or in a task that it has started, it is started again after
-a pause. If it blocks the board for a second, or takes the memory that Wi-Fi needs, it is stopped
-and not started again. The error is printed, logged, and sent to PCs.
+If an app raises, also in a callback or in a task that it has started, it is restarted after a pause
+that doubles. If it blocks the node for a second, or takes the memory that Wi-Fi needs, it is
+stopped for good. If the node crashes repeatedly, it comes up without the app, so that the next one
+can arrive by radio. Each error is printed, logged, and sent to clients.
+
+This module uses no hardware and does not drive the event loop. A `Platform` does both
+(firmware.programs.board_runner, tools.demo.programs), in this order:
+
+    while not runner.is_replaced():
+        if runner.start_if_due():
+            while runner.supervise():
+                ...  # runner.run.cluster.call_back(), one turn of the tasks, one step of the node
+            runner.finish()
 """
 
 import asyncio
-import gc
-import io
-import os
-import sys
-import time
-
-import machine
 
 from raftnow.firmware.cluster import Cluster
-from raftnow.firmware.health import supervisor
-from raftnow.firmware.programs import stopper
-from raftnow.firmware.storage import nvs
 from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import const
 
-_AGAIN_MS = const(1000)  # pause before a restart of the program; it doubles with each failure
-_AGAIN_MAX_MS = const(60000)
-_WELL_MS = const(60000)  # a program that has no failure for this time runs well
-_SLOW_MS = const(100)  # two heartbeats: if the program runs longer without `await`, it is warned
-_WARN_MS = const(10000)  # between two warnings
-_LAST_TURNS = const(3)  # of a program that ends, as a task may wait for the end of another one
-_LEFT_OUT = b"raftnow: "  # in RTC memory: the reason to start once without the program follows
-_OURS = ("asyncio", "raftnow")  # modules that stay loaded
-_ADVICE = {
-    stopper.BLOCKED: "use await asyncio.sleep",
-    stopper.GREEDY: "it can have 40 KB",
-}
-_tasks = []  # of the program
+# Why a platform stops an app.
+BLOCKED = "blocked this board for a second"
+GREEDY = "took the memory that Wi-Fi needs"
+INTERRUPTS_MAX = const(2)  # an app may catch this many in one turn; then the node restarts
+
+_ADVICE = {BLOCKED: "use await asyncio.sleep", GREEDY: "it can have 40 KB"}
+_BACKOFF_MIN_MS = const(1000)  # pause before a restart of the app; it doubles with each failure
+_BACKOFF_MAX_MS = const(60_000)
+_STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
+_GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
+_FORCED_TURNS = const(8)  # after that: each one interrupts one more nested `await`
+_UPDATE_MS = const(30_000)  # how long a node postpones deep sleep to fetch a newer app
+_LEFT_OUT = b"raftnow: "  # in RTC memory: the reason to start once without the app follows
 
 
-def _create_task(coroutine, create=asyncio.create_task):
-    """As asyncio.create_task, which keeps no list of the tasks."""
-    _tasks[:] = [task for task in _tasks if not task.done()]
-    _tasks.append(create(coroutine))
-    return _tasks[-1]
+class Platform:
+    """What a Runner needs from a board, or from a simulated node."""
+
+    def load(self, number: int) -> list[str]:
+        """Make app `number` importable (0: the node's own), and return the names of its modules,
+        the one with `main` first. Raises if the app cannot be read."""
+        raise NotImplementedError
+
+    def open(self, run: "Run") -> None:
+        """Prepare an empty event loop. From now on, asyncio.create_task and machine.deepsleep lead
+        to the methods of `run`, and exceptions of tasks that nobody awaits to `run.fail`."""
+        raise NotImplementedError
+
+    def close(self) -> bool:
+        """Drop the event loop and the app's modules. Returns False if the app's memory could not
+        be reclaimed."""
+        raise NotImplementedError
+
+    def create_task(self, coroutine) -> "asyncio.Task":
+        """Start a task in that event loop."""
+        raise NotImplementedError
+
+    def import_module(self, name: str):
+        """Import and return a module of the app."""
+        raise NotImplementedError
+
+    def classify(self, error: BaseException) -> str | None:
+        """Return BLOCKED or GREEDY if the platform has raised `error` to stop the app, and None if
+        it is the app's own. Raise it again if it ends the whole node, as Ctrl-C does."""
+        raise NotImplementedError
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        """Return (file, line) of each frame that `error` has passed, the innermost last."""
+        raise NotImplementedError
+
+    def say(self, text: str) -> None:
+        """Print a line on the console."""
+        raise NotImplementedError
+
+    def rtc_memory(self, *data: bytes):
+        """As machine.RTC().memory: read or write bytes that survive a restart."""
+        raise NotImplementedError
+
+    def restart(self, why: str) -> None:
+        """Restart the node; this does not count as a crash."""
+        raise NotImplementedError
+
+    def deepsleep(self, *time_ms: int) -> None:
+        """As machine.deepsleep."""
+        raise NotImplementedError
+
+    def log(self, error: BaseException, prefix: str) -> None:
+        """Write `error` to the crash log, if there is one."""
+
+    def on_stable(self) -> None:
+        """Called when the app has run for a minute without a failure."""
 
 
-asyncio.create_task = asyncio.core.create_task = _create_task  # type: ignore[unknown to the stubs]
+class _SleepRequest(BaseException):
+    """Ends an app that has called machine.deepsleep, with the arguments of that call."""
 
 
-def _cancel_tasks():
-    for task in _tasks:
-        task.cancel()
+class Run:
+    """One run of an app, from its import until its last task has ended.
+
+    Attributes:
+        cluster: What the app's `main` gets.
+        error: The first exception that has ended the app, or None.
+        violation: BLOCKED or GREEDY if the platform has raised that exception, else None.
+    """
+
+    def __init__(self, driver, platform: Platform):
+        self.cluster = Cluster(driver, self.fail)
+        self.error: BaseException | None = None
+        self.violation: str | None = None
+        self._platform = platform
+        self._tasks = []
+        self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
+        self._forced_turns = 0
+
+    async def main(self, module: str) -> None:
+        """The app's first task. When it returns, callbacks and other tasks continue."""
+        try:
+            await self._platform.import_module(module).main(self.cluster)
+        except Exception as error:
+            self.fail(error)
+
+    def create_task(self, coroutine) -> "asyncio.Task":
+        """Replaces asyncio.create_task, which keeps no list of the tasks on MicroPython."""
+        if not hasattr(coroutine, "send"):
+            raise TypeError("coroutine expected")
+        self._tasks = [task for task in self._tasks if not task.done()]
+        self._tasks.append(self._platform.create_task(self._guard(coroutine)))
+        return self._tasks[-1]
+
+    async def _guard(self, coroutine):
+        """Turn an interrupt or sys.exit() into a cancellation. It would otherwise break out of
+        MicroPython's event loop, and the tasks that await this one would never wake up."""
+        try:
+            return await coroutine
+        except (Exception, asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:
+            self.fail(error, self._platform.classify(error))
+        raise asyncio.CancelledError
+
+    def deepsleep(self, *time_ms: int) -> None:
+        """Replaces machine.deepsleep: it ends the app, and the Runner decides about the sleep."""
+        request = _SleepRequest(*time_ms)
+        self.fail(request)  # even if the app catches it
+        raise request
+
+    def fail(self, error: BaseException, violation: str | None = None) -> None:
+        """A part of the app has raised `error`. The rest may depend on that part, so all ends."""
+        if self.error is None:
+            self.error, self.violation = error, violation
+
+    def wind_down(self, now_ms: int) -> bool:
+        """Cancel the app; call this before each turn until it returns False.
+
+        Tasks are cancelled once, so that their `finally` blocks can await. Those that are still
+        there after the grace period are cancelled in every turn, and dropped in the end."""
+        if self._deadline_ms is None:
+            # The node cannot send until a greedy app has freed its memory.
+            self._deadline_ms = now_ms + (0 if self.violation == GREEDY else _GRACE_MS)
+            self._cancel()
+        elif now_ms >= self._deadline_ms:
+            self._forced_turns += 1
+            self._cancel()
+        return self._forced_turns <= _FORCED_TURNS and not all([t.done() for t in self._tasks])
+
+    def _cancel(self) -> None:
+        self.cluster.forget_callbacks()  # a callback might switch an output on again
+        for task in self._tasks:
+            task.cancel()
+
+    def close(self) -> bool:
+        """Drop what is left of the app. Returns False if its memory could not be reclaimed."""
+        self._cancel()  # takes the tasks off the events that the node's loop may still set
+        self._tasks = []
+        return self._platform.close()
 
 
 class Runner:
-    """Runs the present program beside `node`, a firmware.node.Node."""
+    """Runs the app that a node has now, until that is replaced.
 
-    def __init__(self, node):
-        self._node = node
-        self._programs = node.driver.programs
+    Args:
+        driver: The node's firmware.driver.Driver.
+        platform: The board or simulated node.
+        crashes: The node's firmware.health.crashes.Crashes.
+        is_boot: True if this is the first app since the node has started.
+
+    Attributes:
+        run: The Run between `start_if_due` and `finish`, else None.
+    """
+
+    def __init__(self, driver, platform: Platform, crashes, is_boot: bool):
+        self.run: Run | None = None
+        self._driver = driver
+        self._programs = driver.programs
+        self._platform = platform
+        self._crashes = crashes
         self._number = self._programs.runs
-        self._names = ["app"]  # of the program's modules, the one with `main` first
-        self._is_well = False
-        self._raised = None  # the exception that has ended the program
-        self._modules = _others()
-
-    def run(self, is_start):
-        """Run node and program until another program has to run. If this one is given up, run only
-        the node. `is_start`: the board has just started."""
-        why = None
-        if self._number:
-            from raftnow.firmware.programs import program_files
-
-            try:
-                self._names = program_files.mount(self._programs.files, self._number)
-            except Exception as error:  # the node goes on, whatever is in the file
-                why = "the new program cannot be read: %r" % error
-        self._programs.started(self._names[0])
-        if not is_start:
-            from raftnow.firmware.health.crashes import Crashes
-
-            Crashes(nvs.Numbers()).forget()  # crashes with the program before do not count
-        elif not why:
-            why = self._why_left_out()
-        if why:
-            self._give_up(why)
-        self._keep_reserve()
-        again_ms = _AGAIN_MS
-        began_ms = time.ticks_ms()
-        while not why and self._run_program():
-            if time.ticks_diff(time.ticks_ms(), began_ms) >= _WELL_MS:
-                again_ms = _AGAIN_MS
-            elif again_ms > _AGAIN_MS:
-                self._programs.give_up()
-            print("raftnow: %s is started again in %d s" % (self._file(), again_ms // 1000))
-            self._node.run(self._number, again_ms)
-            again_ms = min(2 * again_ms, _AGAIN_MAX_MS)
-            began_ms = time.ticks_ms()
-        self._node.run(self._number)
-        if self._number:
-            program_files.unmount()
-
-    def _keep_reserve(self):
-        """Reserve flash for the next program, as this one may fill the rest."""
-        for _ in self._programs.files.keep_reserve():
-            self._node.step()
-
-    def _file(self):
-        return self._names[0] + ".py"
-
-    def _run_program(self):
-        """Run the program once. Returns True if it has raised and has to be started again."""
-        if self._is_replaced():
-            return False
-        cluster = Cluster(self._node.driver, self._end)
-        watch = stopper.Stopper(self._restart_without)
-        self._raised = None
-        self._is_well = False
+        self._modules = ["app"]  # the one with `main` first
+        self._start_ms: int | None = driver.now_ms()  # of the current or next run; None: never
+        self._backoff_ms = _BACKOFF_MIN_MS
+        self._is_stable = False
+        self._is_retired = False
+        self._sleep: tuple[_SleepRequest, int] | None = None  # and until when it may be postponed
+        problem = None
         try:
-            asyncio.run(self._run_both(cluster, watch))
-        except BaseException as error:
-            if not (watch.why if isinstance(error, KeyboardInterrupt) else watch.is_running):
-                raise  # Ctrl-C from a person, or an error of the node
-            self._raised = error
-        finally:
-            watch.close()
-        self._clean_up(cluster)
-        if stopper.is_wifi_short():
-            self._restart_without(stopper.GREEDY)  # what is left of the program cannot be removed
-        if self._is_replaced():
-            if self._raised is not None:  # log it only: PCs would blame the next program
-                supervisor.log_error(self._raised, self._file() + ": ")
-            return False
-        if watch.why is not None:
-            self._tell_stopped(watch.why)
-            return False
-        if isinstance(self._raised, SystemExit):
-            print("raftnow: %s has ended" % self._file())
-            return False
-        self._failed(self._raised)
+            self._modules = platform.load(self._number)
+        except Exception as error:  # whatever is in the file, the node keeps running
+            problem = "the new program cannot be read: %r" % error
+        self._programs.started(self._modules[0])
+        if is_boot:
+            problem = self._why_left_out() or problem
+        else:
+            crashes.forget()  # crashes with the previous app do not count against this one
+        if problem:
+            self._give_up(problem)
+
+    @property
+    def file(self) -> str:
+        """The name of the file that has `main`."""
+        return self._modules[0] + ".py"
+
+    def retire(self) -> None:
+        """Stop the app for good, to make way for the next one."""
+        self._is_retired = True
+
+    def is_replaced(self) -> bool:
+        """True once the node has to run another app. It stays True if this app is ordered again
+        while it is being stopped: the next Runner then starts it afresh."""
+        if self._programs.runs != self._number:
+            self.retire()
+        return self._is_retired
+
+    def start_if_due(self) -> Run | None:
+        """Call this regularly while the app is not running. Returns the Run if one has started."""
+        now_ms = self._driver.now_ms()
+        if self._sleep is not None:
+            request, latest_ms = self._sleep
+            if now_ms >= latest_ms or not self._programs.is_outdated():
+                self._sleep = None
+                self._sleep_unless_voter(request)
+        if self._start_ms is None or now_ms < self._start_ms:
+            return None
+        self._start_ms = now_ms
+        self._is_stable = False
+        self.run = Run(self._driver, self._platform)
+        self._platform.open(self.run)
+        self.run.create_task(self.run.main(self._modules[0]))
+        return self.run
+
+    def supervise(self) -> bool:
+        """Call this before each turn of the app. Returns False when it is time to `finish`."""
+        now_ms = self._driver.now_ms()
+        if self.run.error is not None or self.is_replaced():
+            return self.run.wind_down(now_ms)
+        if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
+            self._is_stable = True
+            self._backoff_ms = _BACKOFF_MIN_MS
+            self._programs.works()
+            self._platform.on_stable()
         return True
 
-    async def _run_both(self, cluster, watch):
-        """Alternate between node and program, until the program raises or another one has to
-        run."""
-        node = self._node
-        warning = SlowWarning(self._file())
-        loop = asyncio.get_event_loop()
-        loop.set_exception_handler(lambda loop, context: self._end(context["exception"]))
-        _tasks.clear()  # this one is not the program's
-        asyncio.create_task(self._run_main(cluster, watch))
-        started_ms = time.ticks_ms()
-        turns = _LAST_TURNS
-        while turns:
-            node.step()
-            if self._raised is not None or self._is_replaced():
-                _cancel_tasks()  # they still run their `finally`
-                turns -= 1
-            began_ms = time.ticks_ms()
-            watch.begins()
-            cluster.call_back()
-            await asyncio.sleep_ms(0)
-            watch.ends()
-            _go_home()
-            warning.check(began_ms)
-            if not self._is_well and time.ticks_diff(began_ms, started_ms) >= _WELL_MS:
-                self._note_well()
+    def finish(self) -> None:
+        """Unload the app, report why it has ended, and decide whether it starts again."""
+        error, violation = self.run.error, self.run.violation
+        is_reclaimed = self.run.close()
+        self.run = self._start_ms = None
+        if not is_reclaimed:
+            self.restart_without_app(GREEDY)
+        elif isinstance(error, SystemExit):
+            self._platform.say("%s has ended" % self.file)
+        elif isinstance(error, _SleepRequest):
+            self._prepare_sleep(error)
+        elif error is not None:
+            self._log(error)
+            if self.is_replaced():
+                return  # do not report it: clients would blame the next app
+            if violation is None:
+                self._retry(error)
+            else:
+                details = self._locate(error), violation, _ADVICE[violation]
+                self._give_up("%s %s and was stopped: %s" % details)
 
-    def _is_replaced(self):
-        return self._programs.runs != self._number
+    def restart_without_app(self, violation: str) -> None:
+        """Restart the node without the app, which could not be stopped."""
+        text = "%s %s and could not be stopped: it is left out until the next start"
+        text %= (self.file, violation)
+        self._platform.rtc_memory(_LEFT_OUT + text.encode())
+        self._platform.restart(text)
 
-    def _note_well(self):
-        """The program has run for a minute without an error."""
-        self._is_well = True
-        self._programs.works()
-        self._keep_reserve()  # the program may have deleted files meanwhile
-
-    async def _run_main(self, cluster, watch):
-        try:
-            watch.begins(True)
-            program = __import__(self._names[0])
-            watch.begins()
-            await program.main(cluster)
-            print("raftnow: %s has ended" % self._file())
-        except Exception as error:
-            self._end(error)
-
-    def _end(self, error):
-        """A part of the program has raised `error`. The rest may depend on that part: end all."""
-        if self._raised is None:
-            self._raised = error
-
-    def _clean_up(self, cluster):
-        """Stop what is left of the program, and free its memory."""
-        cluster.forget_callbacks()
-        asyncio.core.cur_task = None  # type: ignore[unknown to the stubs]
-        _cancel_tasks()  # so that nobody wakes them up in the next loop
-        _tasks.clear()
-        asyncio.new_event_loop()
-        for name in _others() - self._modules:
-            del sys.modules[name]
-        gc.collect()
-        _go_home()
-
-    def _tell_stopped(self, why):
-        supervisor.log_error(self._raised, self._file() + ": ")
-        what = self._place(self._raised), why, _ADVICE[why]
-        self._give_up("%s %s and was stopped: %s" % what)
-
-    def _failed(self, error):
-        """The program has raised `error`."""
-        _go_home()
-        try:
-            supervisor.log_error(error, self._file() + ": ")
-            what = error
-            if isinstance(error, OSError) and error.errno == FULL:
-                what = "the flash is full, so delete old files"
-            self._complain("%s: %s: %s" % (self._place(error), type(error).__name__, what))
-        except Exception as reason:  # all this needs memory, which may have run out
-            print(self._file(), type(reason))
-
-    def _place(self, error):
-        """Where in the program `error` was raised, like "app.py line 6"."""
-        text = io.StringIO()
-        sys.print_exception(error, text)  # type: ignore[unknown to the stubs]
-        for line in reversed(text.getvalue().split("\n")):  # type: ignore[unknown to the stubs]
-            words = line.split('"')
-            if len(words) == 3 and words[1][:-3] in self._names:
-                return "%s line %s" % (words[1], words[2].split(",")[1].split()[1])
-        return self._file()
-
-    def _give_up(self, text):
-        """Do not start the program again before the next start of the board."""
-        self._complain(text)
-        self._programs.give_up()
-
-    def _why_left_out(self):
-        """Why the program is not started this time, None if it is."""
-        memory = machine.RTC().memory()
+    def _why_left_out(self) -> str | None:
+        """Why the app is not started after this boot; None if it is."""
+        memory = self._platform.rtc_memory()
         if memory.startswith(_LEFT_OUT):
-            machine.RTC().memory(b"")
+            self._platform.rtc_memory(b"")
             return str(memory[len(_LEFT_OUT) :], "utf8")
-        if supervisor.is_last_try():
+        if self._crashes.is_last_try():
             text = "%s is left out until the next start: with it, this board has crashed again"
-            return text % self._file()
+            return text % self.file
         return None
 
-    def _restart_without(self, why):
-        """Restart the board without the program, which could not be stopped."""
-        why = "%s %s and could not be stopped: it is left out until the next start" % (
-            self._file(),
-            why,
-        )
-        machine.RTC().memory(_LEFT_OUT + why.encode())
-        supervisor.restart(why)
+    def _retry(self, error: BaseException) -> None:
+        self._report("%s: %s" % (self._locate(error), _describe(error)))
+        if self._backoff_ms > _BACKOFF_MIN_MS:
+            self._programs.give_up()  # the second failure in a row is a vote for a rollback
+        self._platform.say("%s is started again in %d s" % (self.file, self._backoff_ms // 1000))
+        self._start_ms = self._driver.now_ms() + self._backoff_ms
+        self._backoff_ms = min(2 * self._backoff_ms, _BACKOFF_MAX_MS)
 
-    def _complain(self, text):
-        print("raftnow:", text)
+    def _give_up(self, text: str) -> None:
+        """Do not start the app again before the next boot, and vote for a rollback."""
+        self._start_ms = None
+        self._report(text)
+        self._programs.give_up()
+
+    def _report(self, text: str) -> None:
+        self._platform.say(text)
         self._programs.failed(text)
 
+    def _log(self, error: BaseException) -> None:
+        try:
+            self._platform.log(error, self.file + ": ")
+        except Exception as reason:  # it needs memory, and calls the app's __repr__
+            self._platform.say("%s: the error cannot be logged: %s" % (self.file, type(reason)))
 
-def _others():
-    """Names of the loaded modules that are not part of the firmware."""
-    return {name for name in sys.modules if name.split(".")[0] not in _OURS}
+    def _locate(self, error: BaseException) -> str:
+        """Where in the app `error` was raised, like "app.py line 6"."""
+        for file, line in reversed(self._platform.traceback(error)):
+            if file[:-3] in self._modules:
+                return "%s line %d" % (file, line)
+        return self.file
 
+    def _prepare_sleep(self, request: _SleepRequest) -> None:
+        """Catch up with the leader first, by a linearizable read. A node that sleeps before it has
+        heard of a newer app could never be repaired by radio."""
 
-def _go_home():
-    """Go back to the root folder. The program may have changed the folder, and the firmware uses
-    relative paths."""
-    os.chdir("/")
+        def done(code):  # without a leader the node sleeps, too: its battery is finite
+            self._sleep = request, self._driver.now_ms() + _UPDATE_MS
 
+        self._driver.read(done)
 
-class SlowWarning:
-    """Prints a warning if program `name` runs for too long without `await`."""
-
-    def __init__(self, name):
-        self._name = name
-        self.slowest_ms = 0  # since the last warning
-        self._warned_ms = None
-
-    def check(self, began_ms):
-        """The program has run from `began_ms` (ticks) until now."""
-        now_ms = time.ticks_ms()
-        took_ms = time.ticks_diff(now_ms, began_ms)
-        if took_ms < _SLOW_MS:
+    def _sleep_unless_voter(self, request: _SleepRequest) -> None:
+        raft = self._driver.raft
+        if raft.identity in raft.configuration.voters:
+            text = "%s: a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
+            self._give_up(text % self._locate(request))
             return
-        self.slowest_ms = max(self.slowest_ms, took_ms)
-        if self._warned_ms is None or time.ticks_diff(now_ms, self._warned_ms) >= _WARN_MS:
-            self._warned_ms = now_ms
-            text = "raftnow: %s held this board for %d ms: use await"
-            print(text % (self._name, self.slowest_ms))
-            self.slowest_ms = 0
+        self._crashes.forget()  # a node that sleeps is never up for long enough to do that
+        try:
+            self._platform.deepsleep(*request.args)
+        except Exception as error:  # the app's arguments, or its wake-up sources
+            self._give_up("%s: %s" % (self._locate(request), _describe(error)))
+
+
+def _describe(error: BaseException) -> str:
+    """The type and message of an app's exception, whatever its methods do."""
+    name = type(error).__name__
+    try:
+        if isinstance(error, OSError) and error.errno == FULL:
+            return name + ": the flash is full, so delete old files"
+        text = "%s: %s" % (name, getattr(error, "msg", error))  # `msg` lacks the file and line
+        text.encode()  # raises for lone surrogates
+        return text
+    except Exception:
+        return name

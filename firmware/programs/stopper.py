@@ -12,16 +12,13 @@ import time
 import esp32
 import machine
 
+from raftnow.firmware.programs.runner import BLOCKED, GREEDY, INTERRUPTS_MAX
 from raftnow.raft.message import const
-
-BLOCKED = "blocked this board for a second"
-GREEDY = "took the memory that Wi-Fi needs"
 
 _CHECK_MS = const(100)
 _BLOCKED_MS = const(800)  # and some time for the next check: the program is stopped within a second
 _LOADING_MS = const(5000)  # a long program takes seconds to compile
 _ARRIVES_MS = const(400)  # a Ctrl-C, at the latest
-_IGNORED_MAX = const(2)  # Ctrl-Cs that the program may catch
 _WAITS_MAX = const(7)  # checks in a row in which the node does not let the program run
 # Bytes. MicroPython's heap takes ESP-IDF's memory in large steps: after one, 40 KB are left, after
 # the next, 1.5 KB. Of the 40 KB, waiting frames may take 10, and a server in a Wi-Fi network 13.
@@ -38,13 +35,13 @@ class _CtrlC(io.IOBase):
 
 
 class Stopper:
-    """Watches a program. `give_up(why)` is called if it cannot be stopped.
-
-    `why`: BLOCKED or GREEDY if it was stopped, else None."""
+    """Watches a program. `give_up(why)` is called if it cannot be stopped."""
 
     def __init__(self, give_up):
-        self.why = None
-        self._interrupts = 0
+        self._why = None  # BLOCKED or GREEDY from a violation until the end of that turn
+        self._interrupts = 0  # in this turn
+        self._is_in_flight = False  # an interrupt was sent, and may not have arrived yet
+        self._checks_memory = True
         self._waits = 0
         self._give_up = give_up
         self._console = _CtrlC()
@@ -69,42 +66,56 @@ class Stopper:
         allowed_ms = _LOADING_MS if is_loading else _BLOCKED_MS
         self._due_ms = time.ticks_add(self._began_ms, allowed_ms)
 
-    def ends(self):
-        """The program has returned the processor. Raises KeyboardInterrupt if it has to be
-        stopped."""
+    def acknowledge(self) -> str | None:
+        """A KeyboardInterrupt has arrived. Returns why it was sent; None if a person sent it."""
+        self._is_in_flight = False
+        return self._why
+
+    def ends(self) -> str | None:
+        """The app has returned the processor. Returns BLOCKED or GREEDY if it has to be stopped,
+        else None. The stopper keeps watching, as the app's `finally` blocks may block, too."""
         self._due_ms = None
-        if self.why is None and time.ticks_diff(time.ticks_ms(), self._began_ms) >= _COLLECTS_MS:
+        if self._why is None and time.ticks_diff(time.ticks_ms(), self._began_ms) >= _COLLECTS_MS:
             self._check_memory()  # before the node sends, which needs memory
-        if self._interrupts:
-            time.sleep_ms(_ARRIVES_MS)  # a Ctrl-C that is still to come must not interrupt the node
-        if self.why is not None:
-            raise KeyboardInterrupt
+        if self._is_in_flight:
+            try:
+                time.sleep_ms(_ARRIVES_MS)  # a Ctrl-C that is still to come must not hit the node
+            except KeyboardInterrupt:
+                pass
+            self._is_in_flight = False
+        why = self._why
+        if why is not None:
+            self._checks_memory = False  # memory is only freed when the app has ended
+            self._why = None
+            self._interrupts = self._waits = 0
+        return why
 
     def _check(self, timer):
         """The timer calls this between two instructions of any code."""
-        if self.why is None:
+        if self._why is None:
             self._check_memory()
         if self._due_ms is None:
-            if self.why is not None:  # `ends` will stop it, once the node lets it run again
+            if self._why is not None:  # `ends` will stop it, once the node lets it run again
                 self._waits += 1
                 if self._waits > _WAITS_MAX:
-                    self._give_up(self.why)
+                    self._give_up(self._why)
             return
         if time.ticks_diff(time.ticks_ms(), self._due_ms) >= 0:
-            self.why = self.why or BLOCKED
-        elif self.why is None or self._interrupts:
+            self._why = self._why or BLOCKED
+        elif self._why is None or self._interrupts:
             return
         self._interrupts += 1
-        if self._interrupts > _IGNORED_MAX:
-            self._give_up(self.why)
+        if self._interrupts > INTERRUPTS_MAX:
+            self._give_up(self._why)
         self.begins()
+        self._is_in_flight = True
         console = os.dupterm(self._console)
         os.dupterm_notify(self._console)
         os.dupterm(console)
 
     def _check_memory(self):
-        if is_wifi_short():
-            self.why = GREEDY
+        if self._checks_memory and is_wifi_short():
+            self._why = GREEDY
 
 
 def is_wifi_short():

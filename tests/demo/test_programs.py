@@ -72,11 +72,12 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
 def test_a_program_that_fails_is_reported_with_its_line_and_restarted(source, what):
     world, said = runs(source)
     world.run(500)
-    assert [text[: len("app.py " + what)] for _, text in said] == ["app.py " + what]
+    assert said[0][1].startswith("app.py " + what)
+    assert said[1:] == [(1, "app.py is started again in 1 s")]
     world.run(1000)
-    assert len(said) == 2
+    assert said[2:] == [said[0], (1, "app.py is started again in 2 s")]
     world.run(1000)
-    assert len(said) == 2, "each time later"
+    assert len(said) == 4, "each time later"
 
 
 @pytest.mark.parametrize("busy", ["pass", "time.sleep(0.1)"])
@@ -84,7 +85,8 @@ def test_a_program_that_blocks_is_stopped_with_its_line(busy):
     source = "import time\nasync def main(c):\n  while True:\n    " + busy
     world, said = runs(source)
     world.run(5000)
-    assert said == [(1, "app.py line 4 blocked the board and was stopped: use await asyncio.sleep")]
+    stopped = "blocked this board for a second and was stopped: use await asyncio.sleep"
+    assert said == [(1, "app.py line 4 " + stopped)]
     assert world.leader()
 
 
@@ -103,7 +105,7 @@ async def main(cluster):
     raise ValueError
 """)
     world.run(500)
-    assert said == [(1, "app.py line 12: ValueError: ")]
+    assert said == [(1, "app.py line 12: ValueError: "), (1, "app.py is started again in 1 s")]
 
 
 def test_a_program_may_catch_the_errors_of_its_tasks():
@@ -167,21 +169,6 @@ async def main(cluster):
     ]
     assert shown(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}
     assert shown(world, "lamp", "hz") == {1: 440}
-
-
-def test_a_board_that_sleeps_wakes_up_and_remembers():
-    world, said = runs("""
-import machine
-async def main(cluster):
-    memory = machine.RTC().memory()
-    print(len(memory))
-    machine.RTC().memory(memory + b"x")
-    machine.deepsleep(5000)
-""")
-    world.run(100)
-    assert world.parts() == {1: None}
-    world.run(6500)
-    assert said == [(1, "0"), (1, "1")]
 
 
 @pytest.mark.parametrize(

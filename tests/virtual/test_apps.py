@@ -10,6 +10,7 @@ from raftnow.tools.boards.provision import logs
 from raftnow.tools.boards.status import look
 from raftnow.tools.build import ROOT, modules, start_files
 from rigs.virtual.cluster import VirtualCluster
+from tests import app_endings
 from tests.virtual.test_virtual_boards import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
@@ -252,6 +253,16 @@ async def main(cluster):
         assert runs == sorted(runs, key=runs.index), runs
 
 
+@pytest.mark.parametrize("ending", app_endings.ENDINGS)
+def test_every_finally_runs_when_an_app_ends(ending):
+    statement, report = app_endings.ENDINGS[ending]
+    with VirtualCluster("endings", nodes=1, app=app_endings.SOURCE % statement) as running:
+        console = running.boards.wait_for("node1", report, 30)
+        first_run = console[: console.index(report)].splitlines()
+        assert app_endings.cleaned_up(first_run) == app_endings.TASKS
+        assert running.boards.boots("node1") == 1
+
+
 def test_a_program_may_change_the_folder():
     source = """
 import os
@@ -276,6 +287,8 @@ async def main(cluster):
         ("async def main(cluster:\n", "SyntaxError"),
         # It crashes the board: that goes on without it, and does not end at the prompt.
         ("import machine\nmachine.reset()\n", "app.py is left out until the next start"),
+        # It switches off the radio, so the node restarts itself.
+        ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is left out until the next"),
     ],
 )
 def test_a_program_that_cannot_start_does_not_stop_the_node(source, says):
@@ -365,7 +378,7 @@ import asyncio, raftnow.raft.message
 async def main(cluster):
     while await cluster.get(0, 0) != cluster.me:
         await asyncio.sleep(0.01)
-    raft.message.hoard = hoard = []
+    raftnow.raft.message.hoard = hoard = []
     while True:
         hoard.append(bytes(5000))
         await asyncio.sleep(0.001)

@@ -4,18 +4,22 @@ Each board has its own modules: `machine.Pin(2)` is a pin of this board. Virtual
 modules in `fakes/`, too, but with another `_chip` (rigs.virtual).
 """
 
+import ast
 import asyncio
 import builtins
 import calendar
 import gc
 import importlib
 import io
+import sys
 import time
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
+
+from raftnow.firmware.programs.runner import INTERRUPTS_MAX
 
 FAKES = Path(__file__).parent / "fakes"
 RTC_BYTES = 2050
@@ -30,23 +34,20 @@ SAME = """
     __future__ typing
 """
 OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
+_CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
 OTHERS = "bluetooth btree esp esp32 espnow framebuf network os requests select socket ssl umqtt vfs"
 
 
-class Ends(KeyboardInterrupt):
-    """Ends a program at once: like Ctrl-C, it passes through asyncio."""
-
-
-class Blocked(Ends):
+class Blocked(KeyboardInterrupt):
     """The program computes for too long without a pause."""
 
 
-class Reset(Ends):
-    """The program restarts its board, which first sleeps for `asleep_ms`."""
+class Reset(KeyboardInterrupt):
+    """The app restarts its node. Like Ctrl-C, it passes through asyncio."""
 
-    def __init__(self, asleep_ms: int = 0):
-        super().__init__()
-        self.asleep_ms = asleep_ms
+
+class Unstoppable(Reset):
+    """The app blocks, and catches every interrupt."""
 
 
 class FakeChip:
@@ -69,6 +70,10 @@ class FakeChip:
         self.words: dict = {}
         self.parts: dict[int, dict] = {}  # {pin: the lamp, button or the like that is there}
         self.held_us = 0  # how long time.sleep() has stopped the board in this turn
+        self.interrupts = 0  # how often Blocked was raised in this turn
+        self.halted: type[BaseException] | None = None  # raised in app code that must not run
+        self._app_files: set[str] = set()
+        self._lines = 0  # that the app has run since this turn began, or the last interrupt
         self._hands = hands
         self._now_us = now_us
         self._later = later
@@ -101,8 +106,9 @@ class FakeChip:
         if pin in self._watchers:
             self._later(0, self._watchers[pin])
 
-    def end(self, reason: str, asleep_ms: int = 0) -> None:
-        raise Reset(asleep_ms)
+    def end(self, reason: str) -> None:
+        self.halted = Reset
+        raise Reset
 
     def count(self, timer, run: int) -> None:
         """Call the callback of a machine.Timer when its time is over, unless it was started again
@@ -121,9 +127,47 @@ class FakeChip:
 
     def sleep_us(self, us: int) -> None:
         """Stop the whole board for this time."""
+        limit_us = 1000 * TURN_MAX_MS * (self.interrupts + 1)
         self.held_us += max(0, us)
-        if self.held_us > 1000 * TURN_MAX_MS:
-            raise Blocked
+        if self.held_us > limit_us:
+            self.held_us = limit_us
+            self._interrupt()
+
+    # The counterpart of firmware.programs.stopper. It counts lines, as time stands still in a turn.
+
+    def begin_turn(self, app_files: set[str]) -> None:
+        """Start to count the lines that run in these files, until the caller's sys.settrace."""
+        self._app_files = app_files
+        self.held_us = self.interrupts = self._lines = 0
+        self.resume_counting()
+
+    def resume_counting(self) -> None:
+        """Python removes a trace function that has raised, so this follows each interrupt."""
+        sys.settrace(self._on_call)
+
+    def checkpoint(self) -> None:
+        """Each `except` and `finally` block of an app begins with a call of this. So the app cannot
+        catch a reset or a power cut, and does not escape the line count by catching Blocked."""
+        if self.halted is not None:
+            raise self.halted
+        self.resume_counting()
+        sys._getframe(1).f_trace = self._on_line
+
+    def _on_call(self, frame, event, argument):
+        return self._on_line if frame.f_code.co_filename in self._app_files else None
+
+    def _on_line(self, frame, event, argument):
+        self._lines += 1
+        if self._lines > LINES_MAX:
+            self._interrupt()
+        return self._on_line
+
+    def _interrupt(self):
+        self._lines = 0
+        self.interrupts += 1
+        if self.interrupts > INTERRUPTS_MAX:
+            self.halted = self.halted or Unstoppable
+        raise self.halted or Blocked
 
 
 class Modules:
@@ -137,6 +181,7 @@ class Modules:
             "__import__": self._import,
             "print": self._print,
             "open": _no_files,
+            _CHECKPOINT: chip.checkpoint,
         }
         self._say = say
         clock = _module(
@@ -164,7 +209,7 @@ class Modules:
         if name in self._loaded:
             return self._loaded[name]
         if name in self._sources:
-            code = compile(self._sources[name], name + ".py", "exec")
+            code = _compile_app(self._sources[name], name + ".py")
         elif (FAKES / (name + ".py")).exists():
             code = _fake(name)
         else:
@@ -197,6 +242,21 @@ class Modules:
 
     def _print(self, *values, sep=" ", end="\n", **options):
         self._say(sep.join(map(str, values)))
+
+
+def _compile_app(source: bytes, file: str) -> CodeType:
+    """Compile a module of an app, with a checkpoint in each `except` and `finally` block."""
+    tree = ast.parse(source, file)
+    for node in ast.walk(tree):
+        blocks = []
+        if isinstance(node, ast.Try):
+            blocks = [node.finalbody, *(handler.body for handler in node.handlers)]
+        elif isinstance(node, ast.While) and node.lineno == node.end_lineno:
+            blocks = [node.body]  # `while True: pass` is one instruction, and is never traced
+        for block in filter(None, blocks):
+            call = ast.Expr(ast.Call(ast.Name(_CHECKPOINT, ast.Load()), [], []))
+            block.insert(0, ast.copy_location(call, block[0]))
+    return compile(ast.fix_missing_locations(tree), file, "exec")
 
 
 def _no_files(*arguments):

@@ -11,9 +11,11 @@ from collections.abc import Callable
 from io import BytesIO
 from random import Random
 
+from raftnow.firmware.health.crashes import Crashes
+from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.tools.demo.fake_chip import RTC_BYTES, Reset
-from raftnow.tools.demo.programs import TURN_MS, Runner
+from raftnow.tools.demo.fake_chip import RTC_BYTES
+from raftnow.tools.demo.programs import TURN_MS, SimulatedPlatform
 from raftnow.tools.sim.board import Board
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
 
@@ -27,7 +29,7 @@ _OWN = ("id", "voters")  # settings that are different on each board
 class LiveBoard(Board):
     """`random_range`: (0.2, 0.4) means that random numbers of its driver are between 20 and 40 % of
     the largest possible one. `hands`: {pin: what a person has set there}. `rtc`: memory that
-    survives a restart. `runner` runs its program."""
+    survives a restart. `crashes` counts its crashes in a row. `apps` runs its app."""
 
     random_range = (0.0, 1.0)
 
@@ -35,7 +37,8 @@ class LiveBoard(Board):
         super().__init__(*arguments)
         self.hands: dict[int, float] = {}
         self.rtc = BytesIO(bytes(RTC_BYTES))
-        self.runner = Runner(self, lambda text: self.world.say(self.id, text))
+        self.crashes = Crashes(self.identity.numbers)
+        self.apps = SimulatedPlatform(self)
 
     def boot(self, now_us):
         super().boot(now_us)
@@ -49,14 +52,13 @@ class LiveBoard(Board):
         """Run the program for a moment, and the connection to the home's broker."""
         if driver.gateway is not None:
             driver.gateway.turn(driver.now_ms())
-        try:
-            held_ms = self.runner.turn(driver, self.world.own_program)
-        except Reset as wish:
-            self.runner.end()
-            self._soon(self.world.sleep, wish.asleep_ms)
-        else:
-            if held_ms:
-                self._soon(self.world.stall, held_ms)
+        if driver.now_ms() - driver.started_ms >= HEALTHY_MS:
+            self.crashes.forget()
+        self.apps.turn(self.world.own_program)
+
+    def power_off(self):
+        self.apps.power_off()
+        super().power_off()
 
     def random_below(self, n):
         low, high = self.random_range
@@ -116,6 +118,7 @@ class LiveWorld(World):
         self._followed_s: float | None = None  # the caller's clock at the last call of go_on()
         self._turns: dict[tuple[int, int], object] = {}  # (board, pin) -> mark of the last change
         self._returns: dict[int, int] = {}  # board without power -> when it gets power again, us
+        self._rebooting: set[int] = set()  # nodes that restart or sleep: they have power
         self.hear: Callable[[Board, bytes], object] = lambda board, frame: None
         # The program of all boards until one comes by radio: {module: source}, first the one with
         # `main`.
@@ -152,14 +155,19 @@ class LiveWorld(World):
         self.at(self.now_us + 1000 * TURN_MS, self._run_programs, None)
         for board in self.alive():
             if board.busy_until_us <= self.now_us:
-                self._call(board, board.run_program)
+                board.wake_up(self.now_us)
+                board.run_program(board.driver)
+                if board.alive:  # the app may have restarted the node, or put it to sleep
+                    self._wake(board)
 
     # What people see and touch
 
     def parts(self) -> dict[int, list[dict] | None]:
         """{id: the lamps, buttons and the like at the board's pins}; None if it has no power."""
-        boards = self.boards.values()
-        return {board.id: board.runner.parts() if board.alive else None for board in boards}
+        return {
+            me: board.apps.parts() if board.alive or me in self._rebooting else None
+            for me, board in self.boards.items()
+        }
 
     def turn(self, me: int, pin: int, value: float) -> None:
         """Press a button (1), release it (0), or move a slider."""
@@ -167,7 +175,7 @@ class LiveWorld(World):
         board = self.boards[me]
         if value or not board.hands.get(pin):
             board.hands[pin] = float(value)
-            board.runner.touched(pin)
+            board.apps.touched(pin)
         else:  # a click may be too short for a program that looks at its button now and then
             self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (me, pin, turn))
 
@@ -175,7 +183,7 @@ class LiveWorld(World):
         me, pin, turn = click
         if self._turns[me, pin] is turn:
             self.boards[me].hands[pin] = 0.0
-            self.boards[me].runner.touched(pin)
+            self.boards[me].apps.touched(pin)
 
     def run_at(self, speed: float) -> None:
         """Let `speed` seconds pass in a real second; 0: time stands still."""
@@ -186,6 +194,7 @@ class LiveWorld(World):
     def kill(self, me: int, lasts_s: float = 0) -> None:
         """Cut the board's power for this time; 0: until start()."""
         self._returns.pop(me, None)
+        self._rebooting.discard(me)
         self.crash(me)
         self.boards[me].rtc = BytesIO(bytes(RTC_BYTES))
         if lasts_s:
@@ -194,15 +203,22 @@ class LiveWorld(World):
     def start(self, me: int) -> None:
         """Switch the board on again."""
         self._returns.pop(me, None)
+        self._rebooting.discard(me)
         self.restart(me)
 
     def reset(self, me: int, why: str = "") -> None:
         self.say(me, "restarts " + why)
         self.sleep(me, 0)
 
+    def reset_after_crash(self, me: int, why: str) -> None:
+        """Restart the node, and count that as a crash, as firmware.health.supervisor does."""
+        self.boards[me].crashes.crashed()
+        self.reset(me, why)
+
     def sleep(self, me: int, ms: float) -> None:
         """The board sleeps for this time, and then restarts."""
         self.crash(me)
+        self._rebooting.add(me)
         self._return_after(me, BOOT_MS + ms)
 
     def _return_after(self, me, ms):
@@ -218,7 +234,8 @@ class LiveWorld(World):
         while where.tb_next:
             where = where.tb_next
         place = where.tb_frame.f_code.co_name
-        self.reset(board.id, "after %s in %s: %s" % (type(error).__name__, place, error))
+        why = "after %s in %s: %s" % (type(error).__name__, place, error)
+        self.reset_after_crash(board.id, why)
 
     # Radio, with the collector
 

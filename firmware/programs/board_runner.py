@@ -1,0 +1,214 @@
+"""Runs an app on a board: the one that the cluster gave its nodes, or the board's own /app.py.
+
+The rules are in firmware.programs.runner. This module is their platform on MicroPython.
+"""
+
+import asyncio
+import gc
+import io
+import os
+import sys
+import time
+
+import machine
+
+from raftnow.firmware.health import supervisor
+from raftnow.firmware.health.crashes import Crashes
+from raftnow.firmware.programs import stopper
+from raftnow.firmware.programs.runner import GREEDY, Platform, Run, Runner
+from raftnow.firmware.storage import nvs
+from raftnow.raft.message import const
+
+_SLOW_MS = const(100)  # two heartbeats: if the program runs longer without `await`, it is warned
+_WARN_MS = const(10000)  # between two warnings
+_OURS = ("asyncio", "raftnow")  # modules that stay loaded
+
+# The originals of the functions that are replaced while an app runs.
+_create_task = asyncio.create_task
+_deepsleep = machine.deepsleep
+
+
+class BoardPlatform(Platform):
+    """Runs the current app beside `node`, a firmware.node.Node.
+
+    Args:
+        is_boot: True if this is the first app since the board has started.
+    """
+
+    def __init__(self, node, is_boot: bool):
+        self._node = node
+        self._modules = _others()
+        self._is_mounted = False
+        self._stopper: stopper.Stopper | None = None
+        self._runner = Runner(node.driver, self, Crashes(nvs.Numbers()), is_boot)
+
+    def run_until_replaced(self) -> None:
+        """Run the node and the app until another app has to run."""
+        runner = self._runner
+        self._keep_reserve()
+        while not runner.is_replaced():
+            run = runner.start_if_due()
+            if run is not None:
+                self._node.has_run_app = True
+                self._run_tasks(run)
+                runner.finish()
+            else:
+                self._node.step()
+        if self._is_mounted:
+            from raftnow.firmware.programs import program_files
+
+            program_files.unmount()
+
+    def _run_tasks(self, run: Run) -> None:
+        """Run the event loop until the app has ended."""
+        watch = self._stopper = stopper.Stopper(self._runner.restart_without_app)
+        try:
+            while True:
+                turns = self._alternate(run, watch)
+                try:
+                    asyncio.get_event_loop().run_until_complete(_create_task(turns))
+                    return
+                except BaseException as error:  # from a callback, or an interrupt between tasks
+                    if not (watch.is_running or isinstance(error, KeyboardInterrupt)):
+                        raise  # an error of the node
+                    run.fail(error, self.classify(error))
+                    watch.ends()
+                    turns.close()
+        finally:
+            watch.close()
+            _replace(_create_task, _deepsleep)
+
+    async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
+        """Alternate between the node and the app. This task is not one of the app's."""
+        warning = SlowWarning(self._runner.file)
+        while True:
+            _go_home()
+            if run.violation != GREEDY:  # sending needs the memory that the app still holds
+                self._node.step()
+            if not self._runner.supervise():
+                return
+            began_ms = time.ticks_ms()
+            watch.begins()
+            run.cluster.call_back()
+            await asyncio.sleep_ms(0)
+            violation = watch.ends()
+            if violation is None:
+                warning.check(began_ms)
+            else:
+                run.fail(KeyboardInterrupt(), violation)
+
+    def _keep_reserve(self) -> None:
+        """Reserve flash for the next program, as this one may fill the rest."""
+        for _ in self._node.driver.programs.files.keep_reserve():
+            self._node.step()
+
+    # The methods of Platform.
+
+    def load(self, number: int) -> list[str]:
+        if not number:
+            return ["app"]
+        from raftnow.firmware.programs import program_files
+
+        self._is_mounted = True
+        return program_files.mount(self._node.driver.programs.files, number)
+
+    def open(self, run: Run) -> None:
+        loop = asyncio.new_event_loop()
+        loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
+        _replace(run.create_task, run.deepsleep)
+
+    def close(self) -> bool:
+        asyncio.new_event_loop()
+        for name in _others() - self._modules:
+            del sys.modules[name]
+        gc.collect()
+        return not stopper.is_wifi_short()
+
+    def create_task(self, coroutine) -> "asyncio.Task":
+        return _create_task(coroutine)
+
+    def import_module(self, name: str):
+        self._stopper.begins(is_loading=True)
+        module = __import__(name)
+        self._stopper.begins()
+        return module
+
+    def classify(self, error: BaseException) -> str | None:
+        if not isinstance(error, KeyboardInterrupt):
+            return None
+        violation = self._stopper.acknowledge()
+        if violation is None:
+            raise error  # Ctrl-C from a person
+        return violation
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        text = io.StringIO()
+        try:
+            sys.print_exception(error, text)  # type: ignore[unknown to the stubs]
+        except Exception:
+            pass  # the app's __repr__ has raised; the frames were printed before that
+        frames = []
+        for line in text.getvalue().split("\n")[1:]:  # type: ignore[unknown to the stubs]
+            if not line.startswith('  File "'):
+                break  # the message follows, which may look like anything
+            _, file, rest = line.split('"')
+            frames.append((file, int(rest.split(",")[1].split()[1])))
+        return frames
+
+    def say(self, text: str) -> None:
+        print("raftnow:", text)
+
+    def rtc_memory(self, *data: bytes):
+        return machine.RTC().memory(*data)
+
+    def restart(self, why: str) -> None:
+        supervisor.restart(why)
+
+    def deepsleep(self, *time_ms: int) -> None:
+        _deepsleep(*time_ms)
+
+    def log(self, error: BaseException, prefix: str) -> None:
+        supervisor.log_error(error, prefix)
+
+    def on_stable(self) -> None:
+        self._keep_reserve()  # the app may have deleted files meanwhile
+
+
+def _replace(create_task, deepsleep) -> None:
+    """Install these functions where apps and asyncio itself look for them. On the ESP32, `machine`
+    is a Python module around the built-in one, so it can be changed."""
+    asyncio.create_task = asyncio.core.create_task = create_task  # type: ignore[not in the stubs]
+    machine.deepsleep = deepsleep
+
+
+def _others():
+    """Names of the loaded modules that are not part of the firmware."""
+    return {name for name in sys.modules if name.split(".")[0] not in _OURS}
+
+
+def _go_home():
+    """Go back to the root folder. The program may have changed the folder, and the firmware uses
+    relative paths."""
+    os.chdir("/")
+
+
+class SlowWarning:
+    """Prints a warning if program `name` runs for too long without `await`."""
+
+    def __init__(self, name):
+        self._name = name
+        self.slowest_ms = 0  # since the last warning
+        self._warned_ms = None
+
+    def check(self, began_ms):
+        """The program has run from `began_ms` (ticks) until now."""
+        now_ms = time.ticks_ms()
+        took_ms = time.ticks_diff(now_ms, began_ms)
+        if took_ms < _SLOW_MS:
+            return
+        self.slowest_ms = max(self.slowest_ms, took_ms)
+        if self._warned_ms is None or time.ticks_diff(now_ms, self._warned_ms) >= _WARN_MS:
+            self._warned_ms = now_ms
+            text = "raftnow: %s held this board for %d ms: use await"
+            print(text % (self._name, self.slowest_ms))
+            self.slowest_ms = 0

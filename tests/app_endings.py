@@ -1,0 +1,78 @@
+"""An app with tasks in every kind of wait, and the ways in which it can be stopped.
+
+The demo and virtual boards run the same cases, and must print the same lines."""
+
+SOURCE = """\
+import asyncio, sys, time
+
+async def task(name, wait):
+    try:
+        while True:
+            await wait()
+    finally:
+        print("FINALLY", name)
+
+async def slow_cleanup():
+    try:
+        await asyncio.sleep(1000)
+    finally:
+        await asyncio.sleep(0.01)
+        print("FINALLY slow")
+
+async def stubborn():
+    try:
+        try:
+            await asyncio.sleep(1000)
+        finally:
+            await asyncio.sleep(1000)
+    finally:
+        print("FINALLY stubborn")
+
+def block(*arguments):
+    while True: pass
+
+async def trigger(cluster):
+    try:
+        while not await cluster.set(2, 0): pass
+        %s
+        await asyncio.sleep(1000)
+    finally:
+        print("FINALLY trigger")
+
+async def main(cluster):
+    forever = lambda: asyncio.sleep(1000)
+    asyncio.create_task(task("sleep", forever))
+    asyncio.create_task(task("event", asyncio.Event().wait))
+    asyncio.create_task(task("write", lambda: cluster.set(1, 0)))
+    asyncio.create_task(task("outer", lambda: asyncio.wait_for(task("inner", forever), 1000)))
+    asyncio.create_task(task("gather", lambda: asyncio.gather(task("gathered", forever))))
+    asyncio.create_task(slow_cleanup())
+    asyncio.create_task(stubborn())
+    try:
+        await asyncio.create_task(trigger(cluster))
+        print("FINALLY is not enough: main has continued")
+    finally:
+        print("FINALLY main")
+"""
+TASKS = sorted("sleep event write outer inner gather gathered slow stubborn trigger main".split())
+_BLOCKED = "blocked this board for a second and was stopped: use await asyncio.sleep"
+# {name: (the statement that ends the app, what the node reports)}
+ENDINGS = {
+    "raises": ("raise ValueError('dark')", "app.py line 32: ValueError: dark"),
+    "exits": ("sys.exit()", "app.py has ended"),
+    "sleeps": ("time.sleep(20)", "app.py line 32 " + _BLOCKED),
+    "computes": ("block()", "app.py line 27 " + _BLOCKED),
+    "callback blocks": (
+        "cluster.on_change(block); await cluster.add(0, 1)",
+        "app.py line 27 " + _BLOCKED,
+    ),
+    "deep sleep": (
+        "import machine; machine.deepsleep(60000)",
+        "app.py line 32: a voter must not deep-sleep",
+    ),
+}
+
+
+def cleaned_up(lines):
+    """The names of the tasks whose `finally` block has printed one of `lines`."""
+    return sorted(line.strip().removeprefix("FINALLY ") for line in lines if "FINALLY" in line)

@@ -1,0 +1,271 @@
+"""Stopping, replacing and leaving out an app on simulated nodes, in virtual time."""
+
+import gc
+
+import pytest
+
+from raftnow.firmware.health.housekeeping import HEALTHY_MS
+from raftnow.firmware.programs.program_files import FREE_IN_PIECE
+from raftnow.host_ui.client.programs import Running
+from raftnow.raft.message import FIRST_PC, ORDER_RUN, PIECE
+from raftnow.tools.boards.program import pack
+from tests import app_endings
+from tests.demo.test_programs import EXAMPLES, runs, shown
+from tests.demo.test_world import LEADER_MS
+from tests.portable.table import told
+
+IDLE = "async def main(cluster):\n    print('idle')\n"
+RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
+CRASHES_THE_NODE = "async def main(cluster):\n    cluster._driver.step = None\n"
+LEARNER = 4
+
+
+def push(world, name, source):
+    """Give an app to the leader and run it. The other nodes have to fetch it by radio."""
+    app = pack(name + ".py", {name: source.encode()})
+    leader = world.run_until_true(world.leader, LEADER_MS)
+    assert world.run_until_true(world.boards[leader].raft.is_current, 1000)
+    programs = world.boards[leader].driver.programs
+    for offset in range(0, len(app.image), FREE_IN_PIECE):
+        piece = {"digest": app.number, "total": len(app.image), "offset": offset}
+        piece["data"] = app.image[offset : offset + FREE_IN_PIECE]
+        world.touch(
+            leader, lambda _, p=piece: programs.deployment().on_piece(told(PIECE, FIRST_PC, **p))
+        )
+    assert world.run_until_true(lambda: programs.deployment().holds(app.number), 1000)
+    world.touch(leader, lambda _: programs.order(ORDER_RUN, app.number))
+
+
+def reports(world):
+    """What each node that is up tells a client about its app."""
+    drivers = [board.driver for board in world.alive()]
+    return [Running.read(driver.programs.status(driver.now_ms())) for driver in drivers]
+
+
+def texts(said):
+    return [text for _, text in said]
+
+
+def boots(world):
+    return [board.boots for board in world.boards.values()]
+
+
+@pytest.mark.parametrize("ending", app_endings.ENDINGS)
+def test_every_finally_runs_when_an_app_ends(ending):
+    statement, report = app_endings.ENDINGS[ending]
+    world, said = runs(app_endings.SOURCE % statement)
+    assert world.run_until_true(lambda: report in str(texts(said)), 5000), said
+    assert app_endings.cleaned_up(texts(said)) == app_endings.TASKS
+    assert boots(world) == [1]
+
+
+def test_every_finally_runs_before_the_next_app_starts():
+    world, said = runs(app_endings.SOURCE % "pass")
+    world.run(500)
+    push(world, "idle", IDLE)
+    world.run(2000)
+    assert app_endings.cleaned_up(texts(said)) == app_endings.TASKS
+    assert texts(said)[-1] == "idle"
+
+
+def test_an_app_that_comes_back_while_it_is_being_stopped_starts_again():
+    source = app_endings.SOURCE % "print('started')"
+    world, said = runs(IDLE)
+    for name, text in (("slow", source), ("idle", IDLE), ("slow", source)):
+        push(world, name, text)
+        world.run(100)
+    world.run(2000)
+    assert texts(said).count("started") == 2
+
+
+def test_no_finally_runs_when_the_power_is_cut():
+    world, said = runs(app_endings.SOURCE % "pass")
+    world.run(500)
+    world.kill(1)
+    world.start(1)
+    world.run(500)
+    gc.collect()
+    assert said == []
+
+
+def test_a_finally_block_can_still_write_but_gets_no_callbacks():
+    source = """
+import asyncio
+async def main(cluster):
+    cluster.on_change(lambda key, value: key == cluster.me and print("changed"))
+    try:
+        await asyncio.sleep(1000)
+    finally:
+        print(await cluster.add(cluster.me, 1))
+"""
+    world, said = runs(source, 3)
+    world.run(500)
+    push(world, "idle", IDLE)
+    world.run(5000)
+    assert sorted(texts(said)) == 3 * ["<committed>"] + 3 * ["idle"]
+    assert boots(world) == [1, 1, 1]
+
+
+def test_an_app_that_swallows_its_cancellation_is_replaced_all_the_same():
+    source = """
+import asyncio
+async def main(cluster):
+    while True:
+        try:
+            await cluster.add("count", 1)
+        except:
+            pass
+"""
+    world, said = runs(source)
+    world.run(500)
+    push(world, "idle", IDLE)
+    assert world.run_until_true(lambda: said, 2000) == [(1, "idle")]
+    world.run(100)
+    count = world.databases()[1]["count"]
+    gc.collect()
+    world.run(500)
+    assert world.databases()[1]["count"] == count and boots(world) == [1]
+
+
+@pytest.mark.parametrize("busy", ["time.sleep(20)", "while True: pass"])
+@pytest.mark.parametrize(
+    "handler, report, starts",
+    [
+        ("pass", "could not be stopped: it is left out until the next start", 2),
+        ("await asyncio.sleep(0.1)", "blocked this board for a second and was stopped", 1),
+    ],
+)
+def test_an_app_that_catches_interrupts_is_stopped_or_left_out(busy, handler, report, starts):
+    source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
+    world, _ = runs(source + "    try:\n      %s\n    except:\n      %s\n" % (busy, handler))
+    world.run(5000)
+    assert report in reports(world)[0].error and boots(world) == [starts]
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "raise KeyboardInterrupt",
+        "raise BaseException",
+        "raise ValueError('\\ud800')",
+        "raise ValueError('two\\nlines')",
+        "raise type('Odd', (Exception,), {'__str__': lambda self: 1 / 0})",
+    ],
+)
+def test_any_exception_is_reported_and_the_node_stays_up(statement):
+    world, _ = runs("async def main(cluster):\n    " + statement)
+    world.run(500)
+    (report,) = reports(world)
+    assert report.error.startswith("app.py") and not report.failed and boots(world) == [1]
+
+
+@pytest.mark.parametrize("source", [RESETS, CRASHES_THE_NODE])
+def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
+    world, said = runs(source, 3)
+    world.run(5000)
+    assert boots(world) == [3, 3, 3]
+    assert ["app.py is left out" in report.error for report in reports(world)] == 3 * [True]
+    push(world, "idle", IDLE)
+    world.run(5000)
+    assert texts(said).count("idle") == 3 and boots(world) == [3, 3, 3]
+    assert [(report.name, report.complaint) for report in reports(world)] == 3 * [("idle.py", "")]
+
+
+def test_crashes_that_are_far_apart_do_not_leave_the_app_out():
+    world, said = runs(IDLE)
+    for _ in range(2):
+        world.run(HEALTHY_MS + 1000)
+        world.boards[1].driver.step = None
+    world.run(1000)
+    assert texts(said).count("idle") == 3
+
+
+def test_a_node_that_restarts_is_not_shown_as_switched_off():
+    world, _ = runs(RESETS)
+    assert world.run_until_true(lambda: not world.alive(), 100)
+    assert world.parts() == {1: []}
+    world.kill(1)
+    assert world.parts() == {1: None}
+
+
+def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
+    world, _ = runs("async def main(cluster):\n    raise ValueError('old' * 99)\n", 3)
+    push(world, "new", "async def main(cluster):\n    raise ValueError('new' * 99)\n")
+    world.run(10_000)
+    reported = [report for report in reports(world) if report.failed]
+    assert len(reported) >= 2
+    for report in reported:
+        assert report.failed.startswith("new.py line 2: ValueError: newnew")
+        assert report.error.startswith("app.py line 2: ValueError: old")
+        assert report.failed in report.complaint and report.error in report.complaint
+
+
+def test_voters_stay_awake_with_the_sleeper_example_and_say_why():
+    world, said = runs((EXAMPLES / "sleeper.py").read_text(), 3)
+    world.join(LEARNER)
+    world.run(5000)
+    assert [board.id for board in world.alive()] == [1, 2, 3] and boots(world)[:3] == [1, 1, 1]
+    assert sorted(me for me, text in said if "is a voter" in text) == [1, 2, 3]
+    assert (LEARNER, "set-point 0") in said
+
+
+def test_a_learner_sleeps_and_keeps_its_rtc_memory():
+    source = """
+import machine
+async def main(cluster):
+    if cluster.me == 4:
+        memory = machine.RTC().memory()
+        print(len(memory))
+        machine.RTC().memory(memory + b"x")
+        machine.deepsleep(5000)
+"""
+    world, said = runs(source, 3)
+    world.join(LEARNER)
+    assert world.run_until_true(lambda: not world.boards[LEARNER].alive, 5000)
+    world.run(4900)
+    assert texts(said) == ["0"]
+    world.run(1000)
+    assert texts(said) == ["0", "1"]
+
+
+def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
+    source = "import machine\nasync def main(c):\n    if c.me == 4: machine.deepsleep(5000)\n"
+    world, said = runs(source, 3)
+    world.join(LEARNER)
+    assert world.run_until_true(lambda: not world.boards[LEARNER].alive, 5000)
+    push(world, "idle", IDLE + 100 * "# several chunks\n")
+    assert world.run_until_true(lambda: (LEARNER, "idle") in said, 15_000)
+
+
+def test_a_bad_sleep_time_is_an_error_of_the_app():
+    source = "import machine\nasync def main(c):\n    if c.me == 4: machine.deepsleep('long')\n"
+    world, _ = runs(source, 3)
+    world.join(LEARNER)
+    world.run(5000)
+    assert reports(world)[-1].error.startswith("app.py line 3: TypeError")
+    assert boots(world) == [1, 1, 1, 1]
+
+
+def is_on(part):
+    return bool(part.get("level")) or any(map(any, part.get("colours", ())))
+
+
+OUTPUT_EXAMPLES = [
+    path.stem
+    for path in sorted(EXAMPLES.glob("*.py"))
+    if any(word in path.read_text() for word in ("Pin.OUT", "PWM(", "NeoPixel("))
+]
+
+
+@pytest.mark.parametrize("name", OUTPUT_EXAMPLES)
+def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
+    world, _ = runs((EXAMPLES / (name + ".py")).read_text())
+    world.run(1500)
+    world.turn(1, 34, 1)  # the knob of the thermostat
+    world.turn(1, 0, 1)  # the button of the lamp and of the doorbell
+    chip = world.boards[1].apps.chip
+    # A blinking output is on for long enough: the push takes some milliseconds.
+    assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
+    push(world, "idle", IDLE)
+    world.run(1000)
+    assert shown(world) == {1: None} and not any(map(is_on, chip.parts.values()))
