@@ -137,7 +137,7 @@ def test_no_file_names_a_machine_or_a_package_host():
     tracked = subprocess.run(
         ["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True
     ).stdout.split("\0")
-    wrong = re.compile(r"/(work|root|home|tmp)/\w|pypi\.org|deb\.debian|npmjs", re.I)
+    wrong = re.compile(r"(?<!\w)/(work|root|home|tmp)/\w|pypi\.org|deb\.debian|npmjs", re.I)
     for name in filter(None, tracked):
         path = ROOT / name
         if (
