@@ -47,7 +47,7 @@ class Terminal(App):
         Binding("t", "theme", "light or dark"),
     ]
 
-    def __init__(self, watching, seconds=0):
+    def __init__(self, watching, seconds: float = 0):
         super().__init__()
         self._watching = watching
         self._seconds = seconds
@@ -59,16 +59,16 @@ class Terminal(App):
     def compose(self):
         self._state = Label("looking for the boards …", id="state", markup=False)
         self._boards = DataTable(cursor_type="none", zebra_stripes=True, cell_padding=0)
-        self._log = RichLog(wrap=False, max_lines=1000, auto_scroll=True)
+        self._event_log = RichLog(wrap=False, max_lines=1000, auto_scroll=True)
         self._line = Input(
             placeholder="For example type:election node:4, or a word. Then press Enter"
         )
-        yield from (self._state, self._boards, self._log, self._line, Footer())
+        yield from (self._state, self._boards, self._event_log, self._line, Footer())
 
     def on_mount(self):
         self.set_interval(PUMP_S, self._pump)
         self.set_interval(SHOW_S, self._show)
-        self._log.focus()
+        self._event_log.focus()
         if self._seconds:
             self.set_timer(self._seconds, self.exit)
 
@@ -84,7 +84,7 @@ class Terminal(App):
                 continue
             at_s = (event.at_ms - self._watching.started_ms) / 1000
             text = Text("%8.3f  " % at_s, "dim")
-            self._log.write(text.append(printable(event.text), COLOURS.get(event.kind, "")))
+            self._event_log.write(text.append(printable(event.text), COLOURS.get(event.kind, "")))
 
     def _show(self):
         if self._paused:
@@ -140,8 +140,8 @@ class Terminal(App):
             self.notify(str(error), severity="error")
             return
         self._line.display = False
-        self._log.clear()
-        self._log.focus()
+        self._event_log.clear()
+        self._event_log.focus()
         self._write(list(self._watching.live.model.events))
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import fcntl
+import inspect
 import os
 import pty
 import select
@@ -12,6 +13,7 @@ import termios
 import time
 
 import pytest
+from textual.app import App
 from textual.events import AppBlur
 
 from raftnow.host_ui.client.link import Link, clock_ms
@@ -49,6 +51,13 @@ async def until(pilot, condition):
             return
         await pilot.pause(0.05)
     raise AssertionError("waited in vain")
+
+
+def test_no_widget_hides_a_method_of_textual():
+    async def script(pilot, app, cluster):
+        assert [name for name in vars(app) if inspect.isfunction(getattr(App, name, None))] == []
+
+    seen(3, script)
 
 
 def test_80_by_24_letters_are_enough():
