@@ -55,9 +55,9 @@ class LinkError(UserError):
 def _best_clock():
     """The first of _CLOCKS that this system has."""
     for name in _CLOCKS:
-        clock = getattr(time, name, None)
         # A browser has the names, but not the clocks.
-        with contextlib.suppress(AttributeError, TypeError, OSError):
+        with contextlib.suppress(AttributeError, OSError):
+            clock = getattr(time, name)
             return time.clock_gettime_ns(clock) and clock
     return None
 
@@ -78,7 +78,7 @@ def _date_back(heard, since_ms):
     the collector heard them: else a busy PC would believe that the boards were silent."""
     newest = next((one for one in reversed(heard) if one.ticks_ms is not None), None)
     for one in heard:
-        if one.ticks_ms is not None:
+        if newest is not None and one.ticks_ms is not None:
             ago_ms = newest.ticks_ms - one.ticks_ms & TICKS_MAX
             # A larger difference means that the collector has restarted.
             one.at_ms = max(since_ms, newest.at_ms - ago_ms)
@@ -177,7 +177,7 @@ class Link:
         if self._finds:
             self._find()
         if self._file is not None and self.client.subscription.denied:
-            self._look_for_key()
+            self._look_for_key(self._file)
         self.client.tick(self.now_ms())
         self.flush()
         if self.client.subscription.heard_ms is None:
@@ -190,12 +190,12 @@ class Link:
                 self._on_heard(one)
         return heard
 
-    def _look_for_key(self):
+    def _look_for_key(self, file):
         """The collector refuses us: read the key from the cluster file again."""
         if self.now_ms() - self._file_read_ms >= FILE_EVERY_MS:
             self._file_read_ms = self.now_ms()
             with contextlib.suppress(ClusterError):
-                self.client.use_key(Cluster.load(self._file).key)
+                self.client.use_key(Cluster.load(file).key)
 
     def _find(self):
         """Look for the collector until it answers, and again when it is silent."""
@@ -280,14 +280,21 @@ class Link:
         ago_ms = self.now_ms() - self.client.boards[node].heard_ms
         return node if ago_ms < HEARD_LATELY_MS else None
 
-    def wait_leader(self, timeout_s, other_than=None):
+    def wait_leader(self, timeout_s: float, other_than: int | None = None) -> int:
         """Wait for a leader (other than node `other_than`) and return its node id.
 
         Raises LinkError, with what was heard instead, if there is none in `timeout_s`.
         """
-        if self.run(lambda: self.leader() not in (None, other_than), timeout_s):
-            return self.leader()
-        raise LinkError(self._leaderless(timeout_s))
+        leader = None
+
+        def is_led():
+            nonlocal leader
+            leader = self.leader()  # keep it: a moment later, it may count as silent
+            return leader not in (None, other_than)
+
+        if not self.run(is_led, timeout_s) or leader is None:
+            raise LinkError(self._leaderless(timeout_s))
+        return leader
 
     def _leaderless(self, timeout_s):
         boards = ", ".join(map(str, sorted(self.client.boards)))

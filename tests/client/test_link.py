@@ -30,6 +30,13 @@ def test_leader_write_and_equal_databases(cluster):
         assert link.run(lambda: list(link.databases().values()) == same, 5)
 
 
+def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):
+    with Link("127.0.0.1", 9, "test", bytes(16)) as link:
+        answers = iter([3])
+        monkeypatch.setattr(link, "leader", lambda: next(answers, None))
+        assert link.wait_leader(0) == 3
+
+
 def test_a_slow_network_between_collector_and_pc(cluster):
     cluster.delay_ms = 250
     with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
