@@ -14,7 +14,7 @@ commands.py   sends changes and orders until their outcome is known
 reads.py      reads from boards, and chooses which one to poll next
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from raftnow.collector import protocol
@@ -102,7 +102,9 @@ class Client:
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
         # A session belongs to an id, incarnation and epoch: no other PC may have the same three.
         epoch = 1 + self._draw_number() % (EPOCH_LIMIT // 2)
-        self.codec = Codec(cluster_hash(cluster), None, self._draw_id(()), incarnation, epoch)
+        self.codec = Codec(
+            cluster_hash(cluster), KeyRing(key), self._draw_id(()), incarnation, epoch
+        )
         self._key = b""
         self.subscription = Subscription(key, random_bytes(protocol.NAME_SIZE))
         self.use_key(key)
@@ -177,7 +179,9 @@ class Client:
         for record in self.subscription.take(data, now_ms):
             self._hear(record, now_ms)
 
-    def ask(self, what: str, node: int | None, place: Place, values: tuple, now_ms: int) -> Command:
+    def ask(
+        self, what: str, node: int | None, place: Place, values: Sequence[Value], now_ms: int
+    ) -> Command:
         """Send a change to board `node`; return its Command. `what`: one of CHANGES. `values`: (new
         value) of a set, (number to add) of an add, (expected value, new value) of a cas.
 
@@ -268,7 +272,7 @@ class Client:
             if now_ms - command.started_ms < LEADER_SPEAKS_MS:
                 return None
         heard = {node: seen.heard_ms for node, seen in self.boards.items() if node != command.node}
-        return max(heard, key=heard.get, default=command.node)
+        return max(heard, key=lambda node: heard[node], default=command.node)
 
     def _draw_id(self, taken):
         free = [i for i in range(FIRST_PC, LAST_PC + 1) if i not in taken]
@@ -305,7 +309,7 @@ class Client:
         heard = HeardFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
         message, reason = heard.message, heard.reason
         self._heard.append(heard)
-        if reason is not None:
+        if message is None:
             if reason == "version" and frame[2] | frame[3] << 8 == self.codec.cluster:
                 self.other_versions[frame[4]] = frame[0] >> 4
             return

@@ -132,7 +132,7 @@ class Push:
         has_turn = not self._rounds
         self.holds = []
         for reading in self._readings:
-            node, running = reading.node, reading.values
+            node, running = reading.node, reading.values_as(Running)
             if running is None:
                 self._boards.remove(node)
                 if reading.reason:

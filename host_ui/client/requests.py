@@ -1,6 +1,7 @@
 """The requests of a PC to the cluster, and how far each one is."""
 
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 from raftnow.raft.message import FIRST_PC, LINEARIZABLE, NO_LEADER, NOT_NOW
 from raftnow.raft.names import DATABASE, ORDER_TEXTS
@@ -10,6 +11,7 @@ IN_LOG = "accepted"
 DONE = "committed"
 REFUSED = "rejected"
 UNSURE = "unknown"
+T = TypeVar("T")
 _FINAL = (DONE, REFUSED, UNSURE)
 
 
@@ -121,7 +123,7 @@ class Reading:
     part: int = DATABASE
     is_poll: bool = False  # nobody waits for it: it may only use a share of the airtime
     state: str = SENT
-    values: list | dict | None = None  # MEMBERS: [(id, incarnation, role, chip)]
+    values: object = None  # depends on `part`; MEMBERS: [(id, incarnation, role, chip)]
     applied_index: int = 0
     boot: tuple | None = None  # (incarnation, epoch) of the board that answered
     elapsed_ms: int = 0
@@ -132,3 +134,10 @@ class Reading:
     @property
     def finished(self) -> bool:
         return self.state in _FINAL
+
+    def values_as(self, kind: type[T]) -> T | None:
+        """Return `values`, whose type for this `part` is `kind`; None if there is no answer."""
+        if self.values is None:
+            return None
+        assert isinstance(self.values, kind)
+        return self.values

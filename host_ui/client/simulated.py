@@ -77,9 +77,9 @@ class SimulatedBoards:
         """Switch board `node` on."""
         self._touch("start", node)
 
-    def turn(self, node: int, part: str, value: float) -> None:
-        """Set a part of a board: a button to 1 (pressed) or 0, a slider to 0 to 1."""
-        self._touch("turn", node, part, value)
+    def turn(self, node: int, pin: int, value: float) -> None:
+        """Set the part at `pin` of a board: a button to 1 (pressed) or 0, a slider to 0 to 1."""
+        self._touch("turn", node, pin, value)
 
     def part(self, groups: Sequence[Sequence[int]]) -> None:
         """Each board hears only the boards of its own group; the collector hears all."""

@@ -34,7 +34,7 @@ class BoardActions:
         offers = {name: (label, words % node) for name, (label, words) in offers.items()}
         return offers | {"split": self._split(node, now_ms)}
 
-    def _split(self, node, now_ms):
+    def _split(self, node: int, now_ms: int) -> tuple[str, str]:
         """Split the board off from the others, or bring it back to them."""
         apart = self._split_off(now_ms)
         label = "Reconnect" if node in apart else "Split off"
@@ -58,6 +58,7 @@ class BoardActions:
 
     def part(self, groups: list[list[int]], now_ms: int) -> None:
         """From now on, each simulated board hears only the boards of its own group."""
+        assert self._simulated is not None, "real boards cannot be partitioned this way"
         self._simulated.part(groups)
         between = " / ".join(" ".join(map(str, sorted(group))) for group in groups)
         self._note("partition %s for 600 s" % between, now_ms)

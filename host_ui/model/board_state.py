@@ -57,7 +57,7 @@ class BoardState:
     @property
     def outdated(self) -> bool:
         """True if the board has applied more entries than we see in `database`."""
-        if self.database is None:
+        if self.database is None or self.values_index is None:
             return False
         stated = self.applied_index
         if self.role == LEADER:

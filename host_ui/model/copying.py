@@ -2,10 +2,16 @@
 
 from collections import deque
 from copy import copy
-from dataclasses import fields, is_dataclass
+from dataclasses import fields
+from typing import TYPE_CHECKING, TypeVar
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
+Record = TypeVar("Record", bound="DataclassInstance")
 
 
-def copied(record: object) -> object:
+def copied(record: Record) -> Record:
     """A copy of the dataclass `record` that can change independently: its containers are copied,
     and so are dataclasses in it that are not frozen."""
     other = copy(record)
@@ -22,4 +28,6 @@ def copied(record: object) -> object:
 
 
 def _can_change(value):
-    return is_dataclass(value) and not value.__dataclass_params__.frozen
+    """True for an instance of a dataclass that is not frozen."""
+    options = getattr(value, "__dataclass_params__", None)
+    return options is not None and not options.frozen

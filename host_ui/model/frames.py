@@ -49,9 +49,13 @@ def member_name(member: int) -> str:
 
 def fields(heard: HeardFrame) -> dict[str, object]:
     """{one of NAMES: value} of a frame, and of how it was heard."""
-    found = {"way": "sent" if heard.ours else "heard", "dropped": heard.reason or "no"}
-    found |= {"bytes": len(heard.frame), "rssi_dbm": heard.rssi}
-    found["mac"] = heard.mac and heard.mac.hex(":")
+    found: dict[str, object] = {
+        "way": "sent" if heard.ours else "heard",
+        "dropped": heard.reason or "no",
+        "bytes": len(heard.frame),
+        "rssi_dbm": heard.rssi,
+        "mac": heard.mac and heard.mac.hex(":"),
+    }
     message = heard.message
     if message is None:
         return found | {"data": heard.frame.hex()}
@@ -109,7 +113,7 @@ def _details(message):
     if message.type == VOTE:
         return ": yes" if message.flags & GRANTED else ": no"
     if message.type == OUTCOME:
-        return ": " + OUTCOME_TEXTS.get(message.code, "code %d" % message.code)
+        return ": " + OUTCOME_TEXTS.get(message.code, f"code {message.code}")
     if message.type == CATCH_UP:
         last = message.prev_index + len(message.entries)
         return " %d..%d after term %d" % (message.prev_index + 1, last, message.prev_term)
@@ -124,7 +128,7 @@ def _details(message):
     if message.type == SNAPSHOT_ACK:
         return " up to %d, has %d bytes" % (message.last_index, message.offset)
     if message.type == HELLO:
-        return ": " + _HELLO_STATES.get(message.state, "state %d" % message.state)
+        return ": " + _HELLO_STATES.get(message.state, f"state {message.state}")
     return ""
 
 
@@ -132,7 +136,7 @@ def explained(heard: HeardFrame) -> Iterator[tuple[str, str, str]]:
     """(name, value in words, what it means) of each field."""
     message = heard.message
     if message is None:
-        yield "dropped", heard.reason, "why this frame is ignored"
+        yield "dropped", heard.reason or "", "why this frame is ignored"
         return
     for name, _, meaning in (HEADER_FIELDS[1], *HEADER_FIELDS[3:], *FIELDS[message.type]):
         yield name, _said(name, getattr(message, name)), meaning

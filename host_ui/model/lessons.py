@@ -1,6 +1,6 @@
 """The lessons: recorded stories of the simulator with a question (docs/teaching.md). No Qt."""
 
-from raftnow.host_ui.model.events import NOTE
+from raftnow.host_ui.model.events import NOTE, Event
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import ANSWER, QUESTION
 
@@ -42,7 +42,11 @@ class Lesson:
     @property
     def asks(self) -> bool:
         """True until the user has answered."""
-        return self._question is not None and self.guessed is None
+        return self._open_question is not None
+
+    @property
+    def _open_question(self) -> Event | None:
+        return self._question if self.guessed is None else None
 
     def guess(self, word: str) -> None:
         """The user says `word`: Yes or No."""
@@ -51,17 +55,18 @@ class Lesson:
 
     def hold(self) -> bool:
         """Pause if the story has reached its question; True if it just has."""
-        if not self.asks or self._player.at_ms < self._question.at_ms:
+        question = self._open_question
+        if question is None or self._player.at_ms < question.at_ms:
             return False
-        self._player.go(self._question.at_ms - 0.001)  # before what happens next
+        self._player.go(question.at_ms - 0.001)  # before what happens next
         self._player.playing = False
         return True
 
     @property
     def text(self) -> tuple[str, str]:
         """The text of this moment: (the answer in one word, the rest); "" if there is none yet."""
-        if self.asks:
-            return "", self._question.text.removeprefix(QUESTION)
+        if question := self._open_question:
+            return "", question.text.removeprefix(QUESTION)
         if not self.guessed:
             return "", ""
         if self._answer is None or self._player.at_ms < self._answer.at_ms:

@@ -28,7 +28,7 @@ seventh start. Values are 34, "text" as in JSON, or nothing.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
 from operator import attrgetter
@@ -81,6 +81,12 @@ class Operation:
     board: int = 0
     boot: int = 0
 
+    @property
+    def database(self) -> dict[Place, Value]:
+        """The result of a read of the whole database."""
+        assert isinstance(self.value, dict)
+        return self.value
+
     def __str__(self):
         returned_us = "-" if self.returned_us is None else self.returned_us
         place = "all" if self.place is None else value_text(self.place)
@@ -95,9 +101,10 @@ class Operation:
         if self.kind == "read" and self.place is None:
             words += [
                 "=",
-                *("%s=%s" % (value_text(c), value_text(v)) for c, v in self.value.items()),
+                *("%s=%s" % (value_text(c), value_text(v)) for c, v in self.database.items()),
             ]
         elif self.kind == "read":
+            assert not isinstance(self.value, dict)
             words += ["=", value_text(self.value)]
         return " ".join(map(str, words))
 
@@ -171,13 +178,13 @@ def check(history: History, states_max: int = STATES_MAX) -> Verdict:
 def by_place(history: History) -> dict[Place, list[Operation]]:
     """The operations on each place. A read of the whole database counts as a read of each place."""
     reads = [one for one in history.operations if one.place is None]
-    found = {place: [] for read in reads for place in read.value}
+    found = {place: [] for read in reads for place in read.database}
     for one in history.operations:
         if one.place is not None:
             found.setdefault(one.place, []).append(one)
     for place, operations in found.items():
         for read in reads:
-            operations.append(replace(read, place=place, value=read.value.get(place)))
+            operations.append(replace(read, place=place, value=read.database.get(place)))
     return found
 
 
@@ -295,7 +302,7 @@ class _Search:
             stack += self._next(at, value, early, seen, used)
         return False
 
-    def _pass(self, at: int, value: object, early: frozenset, seen: tuple) -> tuple:
+    def _pass(self, at: int, value: object, early: frozenset, seen: Sequence[int]) -> tuple:
         """Do all steps that fit `value` and do not change it: there is no reason to do them
         later."""
         seen = list(seen)

@@ -7,7 +7,7 @@ that conflict with those of its leader.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 RUNS_MAX = 64
@@ -28,7 +28,7 @@ class Log:
             raise ValueError("no log begins at %s and ends at %d" % (starts[:3], self.last))
 
     @classmethod
-    def piece(cls, prev: int, prev_term: int, terms: Iterable[int] = ()) -> "Log":
+    def piece(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "Log":
         """The entry `prev`, and after it entries of `terms`, as in an AppendEntries."""
         runs = [(prev, prev_term)]
         for index, term in enumerate(terms, prev + 1):
@@ -71,4 +71,6 @@ class Log:
 
     def ending(self, index: int, term: int) -> "Log":
         """This log, once its board has stated that its last entry is `index`, of `term`."""
-        return self.with_piece(Log([(index, term)], index)).up_to(index)
+        log = self.with_piece(Log([(index, term)], index)).up_to(index)
+        assert log is not None  # it contains `index`
+        return log

@@ -15,17 +15,21 @@ class Player:
     def __init__(self, history: History, live: bool):
         self.history = history
         self.follows = live  # True: the history is still growing
-        self.live = live  # True: the newest moment is shown
         self.playing = True
         self._speed = REAL_TIME
-        self._cursor = None if live else Cursor(history)
+        self._cursor = None if live else Cursor(history)  # None while live
         self._at_ms = history.first_ms  # the moment that is shown, if not live
         self._clock_ms = None
 
     @property
+    def live(self) -> bool:
+        """True if the newest moment is shown."""
+        return self._cursor is None
+
+    @property
     def model(self) -> Model:
         """The state of the cluster at that moment."""
-        return self.history.model if self.live else self._cursor.model
+        return self.history.model if self._cursor is None else self._cursor.model
 
     @property
     def at_ms(self) -> float:
@@ -35,7 +39,7 @@ class Player:
     @property
     def number(self) -> int:
         """The number of the last item before that moment."""
-        return self.history.count if self.live else self._cursor.number
+        return self.history.count if self._cursor is None else self._cursor.number
 
     @property
     def speed(self) -> float:
@@ -76,11 +80,10 @@ class Player:
 
     def step(self, items: int) -> None:
         """Pause, and go forward by so many items; back if negative."""
-        if self.live:
-            self._leave()
+        cursor = self._cursor or self._leave()
         self.playing = False
-        self._cursor.step(items)
-        self._at_ms = self._cursor.at_ms
+        cursor.step(items)
+        self._at_ms = cursor.at_ms
 
     def jump(self, back: bool = False) -> Event | None:
         """Go to the next event, or with `back` to the previous one, and pause. Returns the event,
@@ -94,7 +97,7 @@ class Player:
     def go_live(self) -> None:
         """Go to the end, and follow it if the history is still growing."""
         if self.follows:
-            self.live = self.playing = True
+            self.playing = True
             self._speed = max(self._speed, REAL_TIME)
             self._cursor = None
         else:
@@ -108,12 +111,12 @@ class Player:
         elif self.live and self.speed < 1:
             self._leave()
 
-    def _leave(self):
-        self._at_ms = self.history.last_ms
+    def _leave(self) -> Cursor:
         self._cursor = Cursor(self.history)
-        self.live = False
-        self._to(self._at_ms)
+        self._to(self.history.last_ms)
+        return self._cursor
 
     def _to(self, at_ms):
+        assert self._cursor is not None, "not while live"
         self._at_ms = max(self.history.first_ms, min(at_ms, self.history.last_ms))
         self._cursor.go(self._at_ms)

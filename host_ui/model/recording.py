@@ -100,7 +100,7 @@ class Unpacker:
             raise ValueError("not a line of a recording") from error
         if not 0 <= item.at_ms < MS_MAX:
             raise ValueError("no time")
-        if types is _HEARD and item.reason is None:
+        if isinstance(item, HeardFrame) and item.reason is None:
             message = Message()
             item.reason = self._codec.decode(item.frame, len(item.frame), message)
             item.message = None if item.reason else message

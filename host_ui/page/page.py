@@ -69,7 +69,7 @@ class Page:
             "events": [[e.at_ms - player.history.first_ms, e.kind, e.text] for e in events],
             "marks": [[sign_of(mark), mark.src, mark.dst] for mark in marks[-MARKS_MAX:]],
             "time": self._time(),
-            "lesson": self._lesson and self._asked(),
+            "lesson": self._lesson and self._asked(self._lesson),
             "said": self._news(),
         }
 
@@ -126,8 +126,7 @@ class Page:
             "speed_text": player.speed_text,
         }
 
-    def _asked(self):
-        lesson = self._lesson
+    def _asked(self, lesson: Lesson):
         answer, text = lesson.text
         return {
             "title": lesson.title,
@@ -160,9 +159,9 @@ class Page:
 
     def do_set(self, place: str, value: str) -> None:
         """Both as a person types them."""
-        place, newest = read_place(place), self._live.model.reference()
-        values = read_values("set", newest and newest[1].get(place), value)
-        command = self._link.client.ask("set", None, place, values, self._link.now_ms())
+        key, newest = read_place(place), self._live.model.reference()
+        values = read_values("set", newest and newest[1].get(key), value)
+        command = self._link.client.ask("set", None, key, values, self._link.now_ms())
         self._commands.append(command)
 
     def do_fault(self, words: str) -> None:

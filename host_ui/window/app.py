@@ -11,6 +11,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.recording import Recording
 from raftnow.host_ui.model.timeline import Replay
 from raftnow.host_ui.window.preferences import Preferences
+from raftnow.host_ui.window.qt import application, not_null
 from raftnow.host_ui.window.window import Window
 
 STATE_S = 5  # more than simulated boards need to answer, also on a busy computer
@@ -39,14 +40,14 @@ def teach(name: str, perform: Callable) -> int:
 def _show(link: Link | None, title: str, **options) -> int:
     before = {}
     try:
-        app = QApplication.instance() or QApplication([title])
+        app = application() if QApplication.instance() else QApplication([title])
         app.setStyle("Fusion")
         app.setApplicationName(title)
         window = Window(link, title, preferences=Preferences.of_user(), **options)
         for number in (signal.SIGINT, signal.SIGTERM):
             # Python runs the handler between two ticks of the frame timer.
             before[number] = signal.signal(number, lambda *_: app.closeAllWindows())
-        app.styleHints().colorSchemeChanged.connect(window.follow_system)
+        not_null(app.styleHints()).colorSchemeChanged.connect(window.follow_system)
         window.show()
         return app.exec()
     finally:

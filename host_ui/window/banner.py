@@ -1,6 +1,6 @@
 """A strip above the picture, with a text and buttons. Without a text, it is hidden."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QFrame, QHBoxLayout, QLabel, QPushButton, QSizePolicy
@@ -11,7 +11,7 @@ from raftnow.host_ui.window import theme
 class Banner(QFrame):
     """`name`: for its colours in the style sheet. `buttons`: {text: what a click does}."""
 
-    def __init__(self, name: str, buttons: dict[str, Callable[[], object]] | None = None):
+    def __init__(self, name: str, buttons: Mapping[str, Callable[[], object]] | None = None):
         super().__init__()
         self.setObjectName(name)
         self.label = QLabel()
@@ -21,9 +21,10 @@ class Banner(QFrame):
         layout = QHBoxLayout(self)
         layout.setContentsMargins(theme.MARGIN, 4, theme.GAP, 4)
         layout.addWidget(self.label, 1)
-        self.buttons = {text: QPushButton(text) for text in buttons or ()}
-        for text, button in self.buttons.items():
-            button.clicked.connect(lambda _, do=buttons[text]: do())
+        self.buttons: dict[str, QPushButton] = {}
+        for text, do in (buttons or {}).items():
+            button = self.buttons[text] = QPushButton(text)
+            button.clicked.connect(lambda _, do=do: do())
             layout.addWidget(button)
         self.hide()
 

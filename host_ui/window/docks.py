@@ -8,6 +8,7 @@ from PyQt6.QtWidgets import QDockWidget, QMainWindow, QTabWidget, QToolButton, Q
 
 from raftnow.host_ui.window.keys import PANELS
 from raftnow.host_ui.window.preferences import Preferences
+from raftnow.host_ui.window.qt import not_null
 
 LAYOUT = 4  # version of the first layout: count up when you change it
 BOTTOM, RIGHT = Qt.DockWidgetArea.BottomDockWidgetArea, Qt.DockWidgetArea.RightDockWidgetArea
@@ -72,8 +73,8 @@ class Docks:
 
     def save(self) -> None:
         """Save the layout."""
-        self._preferences.put("layout", bytes(self._window.saveState(LAYOUT)).hex())
-        self._preferences.put("geometry", bytes(self._window.saveGeometry()).hex())
+        self._preferences.put("layout", self._window.saveState(LAYOUT).data().hex())
+        self._preferences.put("geometry", self._window.saveGeometry().data().hex())
 
     def fit(self) -> None:
         """Give each panel its best size when it is opened for the first time. Also update the
@@ -95,7 +96,7 @@ class Docks:
     def _wanted(self, dock: QDockWidget) -> int:
         """The best height of a panel, px. Tabs share one place, as high as the highest of them."""
         tabs = [dock, *self._window.tabifiedDockWidgets(dock)]
-        return max(LEAST, *(one.widget().sizeHint().height() + TITLES for one in tabs))
+        return max(LEAST, *(not_null(one.widget()).sizeHint().height() + TITLES for one in tabs))
 
     def show(self, name: str) -> None:
         """Show a panel, also if it was closed or is behind another tab."""

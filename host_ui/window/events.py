@@ -33,6 +33,7 @@ from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.timeline import History
 from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.qt import not_null
 from raftnow.host_ui.window.theme import look
 
 LOOK_S = 0.005  # how long one refresh may search for frames
@@ -135,7 +136,7 @@ class FilteredList(QWidget):
         model, view, before = self.model, self.view, self.model.rows
         if rows == before:
             return
-        bar, row = view.verticalScrollBar(), view.currentIndex().row()
+        bar, row = not_null(view.verticalScrollBar()), view.currentIndex().row()
         above = bar.value()
         top = before[above] if 0 < above < len(before) else None
         current = before[row] if 0 <= row < len(before) else None
@@ -184,7 +185,7 @@ class Frames(QSplitter):
         example = "type:vote node:4 term>3"
         self.list = FilteredList("frames", example, frames.NAMES, text, colour)
         self.list.chosen.connect(self._show_fields)
-        self.list.view.selectionModel().currentChanged.connect(self._moved)
+        not_null(self.list.view.selectionModel()).currentChanged.connect(self._moved)
         self._search = frames.Search(history, self.list.filter)
         self._searched = self.list.filter
         self.fields = QTextEdit()

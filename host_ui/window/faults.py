@@ -32,6 +32,7 @@ from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.board_actions import BoardActions
 from raftnow.host_ui.window import theme
 from raftnow.host_ui.window.banner import Banner
+from raftnow.host_ui.window.qt import not_null
 
 HELP = "Choose a fault. You can change it below, for example: mute 3 30% for 10 s"
 
@@ -150,7 +151,8 @@ class FaultDialog(QDialog):
         self.list.itemDoubleClicked.connect(self.accept)
         self.list.setCurrentItem(self.list.topLevelItem(0))
         buttons = QDialogButtonBox()
-        buttons.addButton("Do it", QDialogButtonBox.ButtonRole.AcceptRole).setObjectName("main")
+        accept = buttons.addButton("Do it", QDialogButtonBox.ButtonRole.AcceptRole)
+        not_null(accept).setObjectName("main")
         buttons.addButton(QDialogButtonBox.StandardButton.Cancel)
         buttons.accepted.connect(self.accept)
         buttons.rejected.connect(self.reject)

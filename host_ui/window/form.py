@@ -20,6 +20,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.progress import steps
 from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.qt import not_null
 from raftnow.host_ui.window.theme import look
 
 SIGNS = {requests.DONE: "✓", requests.REFUSED: "✕", requests.UNSURE: "?"}
@@ -154,6 +155,7 @@ class Form(QWidget):
 
     def _ask_again(self) -> None:
         """Ask any board. The change keeps its number, so it is applied only once."""
+        assert self.command is not None  # else the button is hidden
         self._link.client.retry(self.command, None, self._link.now_ms())
         self._link.flush()
 
@@ -176,8 +178,9 @@ class Form(QWidget):
     def _mark(self, wrong: QLineEdit | None) -> None:
         for field in (self.node, self.place, self.expected, self.value):
             field.setProperty("wrong", field is wrong)
-            field.style().unpolish(field)
-            field.style().polish(field)
+            style = not_null(field.style())
+            style.unpolish(field)
+            style.polish(field)
         if wrong is not None:
             wrong.setFocus()
             wrong.selectAll()

@@ -6,6 +6,7 @@ from html import escape
 from raftnow.host_ui.model.lessons import LESSONS, Lesson
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.window.banner import Banner
+from raftnow.host_ui.window.qt import not_null
 
 
 class LessonBanner(Banner):
@@ -17,10 +18,15 @@ class LessonBanner(Banner):
             {
                 "&Yes": lambda: self.lesson.guess("Yes"),
                 "&No": lambda: self.lesson.guess("No"),
-                "Ne&xt lesson": lambda: (teach(self.lesson.following), self.window().close()),
+                "Ne&xt lesson": lambda: self._open_next(teach),
             },
         )
         self.lesson = Lesson(name, player)
+
+    def _open_next(self, teach: Callable[[str], None]) -> None:
+        assert self.lesson.following is not None  # else the button is hidden
+        teach(self.lesson.following)
+        not_null(self.window()).close()
 
     @property
     def title(self) -> str:

@@ -57,7 +57,7 @@ class Picture(QWidget):
         self._room = 0.0  # px, for the parts of one board
         self.selected = None  # the chosen board
         self.hint = HINT
-        self.past = None  # if the shown moment is in the past: how long ago, as text
+        self.past: str | None = None  # if the shown moment is in the past: how long ago
         self.painted = 0  # how many pictures were drawn
         self.setMinimumSize(320, 240)
         self.setMouseTracking(True)

@@ -5,7 +5,7 @@ from html import escape
 
 from PyQt6.QtWidgets import QPushButton
 
-from raftnow.host_ui.model.alarms import PROPERTIES
+from raftnow.host_ui.model.alarms import PROPERTIES, Alarm
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.window.banner import Banner
 from raftnow.host_ui.window.events import clock_time
@@ -33,10 +33,10 @@ class Promises(Banner):
         new = min(judge.alarm_count - self._seen, len(judge.alarms))
         # The first alarm is usually the cause of the others.
         self._alarm = judge.alarms[-new] if new > 0 else None
-        self.say(self._text() if self._alarm else "")
+        self.say(self._text(self._alarm) if self._alarm else "")
 
-    def _text(self) -> str:
-        alarm, wall_ms = self._alarm, self._player.history.wall_ms
+    def _text(self, alarm: Alarm) -> str:
+        wall_ms = self._player.history.wall_ms
         lines = [f"<b>✘ {alarm.property} is broken:</b> {escape(alarm.text)}"]
         lines += [
             f"{clock_time(claim.source.at_ms + wall_ms)} &nbsp; <b>board {claim.node}</b>"
@@ -46,6 +46,7 @@ class Promises(Banner):
         return "<br>".join(lines)
 
     def _go(self) -> None:
+        assert self._alarm is not None  # else the banner is hidden
         self._go_to(self._alarm.at_ms)
 
     def _close(self) -> None:

@@ -17,6 +17,7 @@ from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.model.board_state import ROLE_SIGNS, BoardState
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.window import theme
+from raftnow.host_ui.window.qt import not_null
 from raftnow.host_ui.window.theme import look
 from raftnow.raft.message import NOBODY
 
@@ -65,11 +66,13 @@ class Table(QTableWidget):
         self.setSelectionMode(QAbstractItemView.SelectionMode.NoSelection)
         self.setHorizontalScrollMode(QAbstractItemView.ScrollMode.ScrollPerPixel)
         self.setTextElideMode(Qt.TextElideMode.ElideNone)
-        self.horizontalHeader().setSectionResizeMode(widths)
-        self.verticalHeader().setSectionResizeMode(QHeaderView.ResizeMode.Fixed)
+        not_null(self.horizontalHeader()).setSectionResizeMode(widths)
+        not_null(self.verticalHeader()).setSectionResizeMode(QHeaderView.ResizeMode.Fixed)
         self.cellClicked.connect(self.chosen)
         self.cellActivated.connect(self.chosen)
-        self.horizontalHeader().sectionClicked.connect(lambda at: self.chosen.emit(-1, at))
+        not_null(self.horizontalHeader()).sectionClicked.connect(
+            lambda at: self.chosen.emit(-1, at)
+        )
 
     def show_lines(self, heads: Sequence[str], lines: Sequence[Line]) -> bool:
         """Show `lines` below `heads`. True if something has changed."""
@@ -89,8 +92,8 @@ class Table(QTableWidget):
             for column, cell in enumerate(line.cells):
                 self.setItem(row, column, self._item(cell))
         widths = map(self.sizeHintForColumn, range(len(heads)))
-        self.horizontalHeader().setMinimumSectionSize(max(widths, default=0))
-        self.verticalHeader().setDefaultSectionSize(self.fontMetrics().height() + 6)
+        not_null(self.horizontalHeader()).setMinimumSectionSize(max(widths, default=0))
+        not_null(self.verticalHeader()).setDefaultSectionSize(self.fontMetrics().height() + 6)
         self.updateGeometry()
         return True
 
@@ -111,8 +114,8 @@ class Table(QTableWidget):
 
     def sizeHint(self) -> QSize:
         """High enough for all rows."""
-        rows = self.verticalHeader().defaultSectionSize() * self.rowCount()
-        return QSize(500, rows + self.horizontalHeader().sizeHint().height())
+        rows = not_null(self.verticalHeader()).defaultSectionSize() * self.rowCount()
+        return QSize(500, rows + not_null(self.horizontalHeader()).sizeHint().height())
 
 
 def heads(model: Model) -> list[str]:
@@ -137,7 +140,7 @@ def _loss(board: BoardState) -> str:
 
 
 def _flash(board: BoardState) -> str | None:
-    return board.wear and (str(board.wear["years"] or "1000+"))
+    return str(board.wear["years"] or "1000+") if board.wear else None
 
 
 def _up(board: BoardState) -> str | None:

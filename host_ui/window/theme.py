@@ -9,7 +9,9 @@ from types import SimpleNamespace
 
 from PyQt6.QtCore import Qt
 from PyQt6.QtGui import QColor, QGuiApplication, QMouseEvent, QPalette
-from PyQt6.QtWidgets import QApplication, QToolTip, QWidget
+from PyQt6.QtWidgets import QToolTip, QWidget
+
+from raftnow.host_ui.window.qt import application, not_null
 
 ORANGE = "#E69F00"
 SKY = "#56B4E9"
@@ -118,7 +120,7 @@ look = Theme(**vars(DARK))  # the theme of all windows now
 def apply(theme: Theme) -> None:
     """Use `theme` for all windows, with the current size of letters."""
     vars(look).update(vars(theme))
-    app = QApplication.instance()
+    app = application()
     app.setPalette(look.palette())
     app.setStyleSheet(look.style_sheet(app.font().pointSizeF()))
 
@@ -126,9 +128,11 @@ def apply(theme: Theme) -> None:
 def plain(text: str) -> str:
     """`text` for a label or a tooltip, never read as HTML. Else a text from a board could make Qt
     load files."""
-    if not Qt.mightBeRichText(text):
+    # QtGui adds these two functions to Qt when it is imported, and the stubs do not know that.
+    if not Qt.mightBeRichText(text):  # pyright: ignore[reportAttributeAccessIssue]
         return text
-    return Qt.convertFromPlainText(text, Qt.WhiteSpaceMode.WhiteSpaceNormal)
+    mode = Qt.WhiteSpaceMode.WhiteSpaceNormal
+    return Qt.convertFromPlainText(text, mode)  # pyright: ignore[reportAttributeAccessIssue]
 
 
 def show_tip(widget: QWidget, event: QMouseEvent, text: str) -> None:
@@ -139,6 +143,6 @@ def show_tip(widget: QWidget, event: QMouseEvent, text: str) -> None:
 def chosen(name: str = "") -> Theme:
     """The theme called `name`; "": that of the system, or dark if it has none."""
     if not name:
-        scheme = QGuiApplication.styleHints().colorScheme()
+        scheme = not_null(QGuiApplication.styleHints()).colorScheme()
         name = "light" if scheme == Qt.ColorScheme.Light else "dark"
     return LIGHT if name == "light" else DARK

@@ -40,7 +40,7 @@ class Lanes(QWidget):
 
     # Geometry.
 
-    def _window(self) -> tuple[int, int]:
+    def _window(self) -> tuple[float, float]:
         """The first and the last moment that can be seen, ms."""
         player, history = self._player, self._player.history
         kept_ms = max(1, history.last_ms - history.first_ms)
@@ -117,7 +117,7 @@ class Lanes(QWidget):
             painter.drawText(box, right, f"♛ {node}" if leads else str(node))
         for start_ms, end_ms, role, term in self.segments(node):
             left, wide = self.x_of(start_ms), max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
-            if role == LEADER:
+            if role == LEADER and term is not None:
                 box = QRectF(left, top + 2, wide, high - 4)
                 painter.fillRect(box, look.term(term))
                 text = f"leads term {term}"

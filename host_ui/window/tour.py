@@ -8,6 +8,7 @@ from raftnow.host_ui.model.model import ROLE, Model
 from raftnow.raft.message import FOLLOWER
 
 SETTLES_MS = 400  # after an election: several heartbeats
+Write = Callable[[int | None, int], None]
 NO_LEADER = "There is no leader yet. More than half of the boards must be on and hear each other."
 
 
@@ -25,12 +26,12 @@ class Step:
 class Tour:
     """Goes through STEPS. `model`: the state of the cluster.
 
-    `write(node, value)` changes the database through a board. `faults` has order("kill 3"),
-    order("start 3"), part(groups of nodes) and heal(); None: the user has to do it. `moral`
+    `write(node, value)` changes the database through a board (None: any). `faults` has order("kill
+    3"), order("start 3"), part(groups of nodes) and heal(); None: the user has to do it. `moral`
     explains what has happened. `step` is None at the end.
     """
 
-    def __init__(self, model: Model, now_ms: float, write: Callable[[int, int], None], faults=None):
+    def __init__(self, model: Model, now_ms: float, write: Write, faults=None):
         self.model = model
         self.now_ms = now_ms
         self.title = ""
@@ -65,6 +66,7 @@ class Tour:
 
     def do(self) -> None:
         """Do the step for the user."""
+        assert self.step is not None and self.step.do is not None  # see can_do
         self.is_done = True
         self.step.do()
 
@@ -77,9 +79,11 @@ class Tour:
                 yield from step(self)
 
     def _offered(self, text, seen, offer, do):
-        """A step in which boards are switched off or split. Only simulated boards get the
-        button."""
-        return Step(text, seen, offer, do) if self._faults else Step(text, seen)
+        """A step in which boards are switched off or split. Only simulated boards get the button,
+        which calls `do(faults)`."""
+        if not self._faults:
+            return Step(text, seen)
+        return Step(text, seen, offer, lambda: do(self._faults))
 
     # Conditions.
 
@@ -135,7 +139,7 @@ class Tour:
             f"Right-click board {leader} and choose Kill. Which board will lead next?",
             lambda: self._is_replaced(leader, term) and not self._speaks(leader),
             f"Kill board {leader}",
-            lambda: self._faults.order(f"kill {leader}"),
+            lambda faults: faults.order(f"kill {leader}"),
         )
         yield (
             f"The others no longer heard board {leader}. One of them asked for votes, and now board"
@@ -144,27 +148,28 @@ class Tour:
         )
 
     def _it_comes_back(self):
-        dead = self.model.boards.get(self._dead)
+        dead = None if self._dead is None else self.model.boards.get(self._dead)
         if dead is None or self._speaks(dead.node):
             return  # the user has skipped the step before
         yield self._offered(
             "Right-click the dead board and choose Start again.",
             lambda: not dead.silent and dead.role == FOLLOWER and self._has_all(dead),
             f"Start board {dead.node}",
-            lambda: self._faults.order(f"start {dead.node}"),
+            lambda faults: faults.order(f"start {dead.node}"),
         )
         yield "It heard the new leader, follows it, and got all changes that it had missed."
 
     def _the_cluster_is_split(self):
         leader, term, nodes = self.model.leader(), self.model.term, self.model.nodes()
+        assert leader is not None  # see _tell
         others = [node for node in nodes if node != leader]
         # The leader gets so few boards that the others are a majority. The first ids are voters.
         rest = len(others) - max(0, len(others) // 2 - 1)
         minority = [leader, *others[rest:]]
 
-        def cut():
+        def cut(faults):
             """Also make a change that only the smaller side can get."""
-            self._faults.part([minority, others[:rest]])
+            faults.part([minority, others[:rest]])
             self._write(leader, 99)
 
         yield self._offered(
@@ -173,7 +178,7 @@ class Tour:
             lambda: (
                 self._is_replaced(leader, term)
                 and self._speaks(leader)
-                and self.model.boards[leader].term < self.model.term
+                and (self.model.boards[leader].term or 0) < (self.model.term or 0)
             ),
             "Split the boards",
             cut,
@@ -201,7 +206,7 @@ class Tour:
             "Let all boards hear each other again: press B.",
             are_equal,
             "End the split",
-            lambda: self._faults.heal(),
+            lambda faults: faults.heal(),
         )
         yield (
             "The old leader heard the higher term and became a follower. The change that it could"

@@ -25,12 +25,13 @@ class TourBanner(Banner):
         self.tour = None
         self.say("")
 
-    def refresh(self, now_ms: int) -> None:
+    def refresh(self, now_ms: float) -> None:
         """Show the text and the buttons of this moment."""
         tour = self.tour
         if tour is None:
             return
         tour.tick(now_ms)
+        assert tour.step is not None  # _next stops the tour after its last step
         self.offer.setVisible(tour.can_do())
         self.offer.setText(tour.step.offer)
         is_last = tour.number == len(STEPS)
@@ -40,10 +41,12 @@ class TourBanner(Banner):
         self.say(f"<b>{tour.title}</b> &nbsp;({tour.number} of {len(STEPS)})<br>{text}", 3)
 
     def _do(self) -> None:
+        assert self.tour is not None  # else the banner is hidden
         self.tour.do()
         self.refresh(self.tour.now_ms)
 
     def _next(self) -> None:
+        assert self.tour is not None  # else the banner is hidden
         self.tour.next()
         if self.tour.step is None:
             self.stop()

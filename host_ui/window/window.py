@@ -11,7 +11,15 @@ from collections.abc import Callable
 from html import escape
 
 from PyQt6.QtCore import QEvent, QPoint, QSize, Qt, QTimer, pyqtSignal
-from PyQt6.QtGui import QAction, QDragEnterEvent, QDropEvent, QFontDatabase, QKeySequence
+from PyQt6.QtGui import (
+    QAction,
+    QCloseEvent,
+    QDragEnterEvent,
+    QDropEvent,
+    QFontDatabase,
+    QKeyEvent,
+    QKeySequence,
+)
 from PyQt6.QtWidgets import (
     QAbstractButton,
     QAbstractItemView,
@@ -53,6 +61,7 @@ from raftnow.host_ui.window.picture import Picture
 from raftnow.host_ui.window.preferences import Preferences
 from raftnow.host_ui.window.program_drop import ProgramDrop
 from raftnow.host_ui.window.promises import Promises
+from raftnow.host_ui.window.qt import not_null
 from raftnow.host_ui.window.status import Status
 from raftnow.host_ui.window.tables import Table
 from raftnow.host_ui.window.timeline import Timeline
@@ -105,7 +114,11 @@ class Window(QMainWindow):
     ):
         super().__init__()
         self.link = link
-        self.history = replay or Live(link.cluster, link.now_ms())
+        if replay is None:
+            assert link is not None, "give either a link or a replay"
+            self.history: History = Live(link.cluster, link.now_ms())
+        else:
+            self.history = replay
         self.player = Player(self.history, live=replay is None)
         self.recordings = pathlib.Path(recordings)
         self._is_alarm_kept = False
@@ -129,7 +142,7 @@ class Window(QMainWindow):
         self._connect()
         theme.apply(look or theme.chosen(self.preferences.get("theme", "")))
         self._scale(self.preferences.get("letters", 100))
-        room = self.screen().availableSize() - QSize(*FRAME)
+        room = not_null(self.screen()).availableSize() - QSize(*FRAME)
         self.resize(room.boundedTo(QSize(*SIZE)))
         self.docks.restore()
         if replay is not None:
@@ -150,6 +163,12 @@ class Window(QMainWindow):
     def model(self) -> Model:
         """The state of the cluster at the shown moment."""
         return self.player.model
+
+    @property
+    def _live(self) -> Live:
+        """The history, in a window that has a link."""
+        assert isinstance(self.history, Live)
+        return self.history
 
     def now_ms(self) -> int:
         """The time of the cluster, or for a recording, of this computer."""
@@ -245,7 +264,7 @@ class Window(QMainWindow):
                 action.setEnabled(False)
         if self._perform is not None:
             for number, (name, title) in enumerate(LESSONS.items(), 1):
-                action = self.menus[LESSON].addAction(f"&{number}  {title}")
+                action = not_null(self.menus[LESSON].addAction(f"&{number}  {title}"))
                 action.triggered.connect(lambda _, name=name: self._teach(name))
 
     def _lay_out(self) -> None:
@@ -298,7 +317,9 @@ class Window(QMainWindow):
         self.picture.menu_wanted.connect(self._menu)
         self.picture.mark_picked.connect(self._to_frame)
         if self.link is not None:
-            self.picture.touched.connect(lambda *how: self._simulated.turn(*how))
+            self.picture.touched.connect(
+                lambda *how: self._simulated and self._simulated.turn(*how)
+            )
         self.boards.chosen.connect(lambda _, column: self.select(self.model.nodes()[column]))
         self.database.chosen.connect(self._to_cell)
         self.logs.chosen.connect(self._to_entry)
@@ -342,7 +363,7 @@ class Window(QMainWindow):
     def _frame(self) -> None:
         now_ms = self.now_ms()
         if self.link is not None:
-            self._take(now_ms)
+            self._take(self.link, now_ms)
         elif not self._is_read:
             self._is_read = self.history.read(READ_S)
         self.player.advance(now_ms)
@@ -352,18 +373,19 @@ class Window(QMainWindow):
             self._text_due_ms = clock_ms() + TEXT_MS
             self._show_texts(now_ms)
 
-    def _take(self, now_ms: int) -> None:
+    def _take(self, link: Link, now_ms: int) -> None:
         """Take what the link has heard, and do what is due."""
-        self.history.follow(self.link, now_ms)
-        for command in self.link.client.finished():
+        self._live.follow(link, now_ms)
+        for command in link.client.finished():
             if command.fault is None or command.state != DONE:  # an active fault has its own strip
                 text = f"{command.words}: {command.text}"
-                self.history.note(now_ms, command.node, text)
+                self._live.note(now_ms, command.node, text)
         if self._drop is not None:
             self._drop.tick(now_ms)
         if self.history.model.alarms and not self._is_alarm_kept:
             self._keep_alarm(now_ms)
-        self._status.tick(self.history.model, now_ms)
+        if self._status is not None:
+            self._status.tick(self.history.model, now_ms)
         self.faults.tick(now_ms)
 
     def _show_texts(self, now_ms: int) -> None:
@@ -376,9 +398,9 @@ class Window(QMainWindow):
         event = news(model, player.at_ms)
         self.news.setText(theme.plain(self._line(event) if event else "Nothing has happened yet."))
         self.news.setToolTip(self.news.text())
-        if self.link is not None:
-            if now_ms - self._opened_ms > OPENING_MS:
-                self.trouble.say(escape(self._status.trouble()))
+        if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
+            self.trouble.say(escape(self._status.trouble()))
+        if self.form is not None:
             self.form.setEnabled(player.live)
             self.form.refresh()
         self.promises.refresh()
@@ -415,9 +437,9 @@ class Window(QMainWindow):
 
     # Actions of the user.
 
-    def select(self, node: int) -> None:
+    def select(self, node: int | None) -> None:
         """Choose board `node` for the menu Board."""
-        if node in self.model.boards:
+        if node is not None and node in self.model.boards:
             self.picture.select(node)
 
     def _menu(self, where: QPoint | None = None) -> None:
@@ -433,20 +455,21 @@ class Window(QMainWindow):
     def _run_boards_at(self, speed: float) -> None:
         """Set the speed of the simulated boards' time. If it has this speed already, go back to
         normal."""
-        state = self.link.client.subscription.state
-        if state is None:
+        state = self.link and self.link.client.subscription.state
+        if state is None or self._simulated is None:
             self.complain("Only simulated boards can be slowed down or stopped.")
         else:
             self._simulated.run_at(1 if state.speed == speed else speed)
 
     def _press(self) -> None:
         """Press the first button of the chosen board, or else of the leader."""
-        seen = self.picture.scene.boards.get(self.faults.node)
+        node = self.faults.node
+        seen = None if node is None else self.picture.scene.boards.get(node)
         buttons = [part["pin"] for part in seen.parts if part["kind"] == "button"] if seen else []
         if not buttons:
             self.complain("This board has no button: choose another one.")
         for value in (1, 0) if buttons else ():
-            self.picture.touched.emit(seen.node, buttons[0], value)
+            self.picture.touched.emit(node, buttons[0], value)
 
     def _step(self, frames: int) -> None:
         self.player.step(frames)
@@ -467,11 +490,11 @@ class Window(QMainWindow):
         path = self.recordings / time.strftime("raftnow-%Y%m%d-%H%M%S-alarm" + SUFFIX)
         try:
             self.recordings.mkdir(parents=True, exist_ok=True)
-            Writer(path, self.history.written()).close()
+            Writer(str(path), self.history.written()).close()
             text = f"alarm: recorded in {path}"
         except (OSError, RecordingError) as error:
             text = f"the alarm could not be recorded: {error}"
-        self.history.note(now_ms, None, text)
+        self._live.note(now_ms, None, text)
 
     def _open(self) -> None:
         """Let the user choose a recording, and show it in another window."""
@@ -496,7 +519,7 @@ class Window(QMainWindow):
 
     def _say(self, text: str) -> None:
         """Add a note to the events."""
-        self.history.note(self.now_ms(), None, text)
+        self._live.note(self.now_ms(), None, text)
 
     def complain(self, text: str) -> None:
         """Show an error message."""
@@ -523,18 +546,21 @@ class Window(QMainWindow):
         self._tell("Keys and signs", f"<table cellpadding='1'>{lines}</table>{SIGNS}")
 
     def _tour(self) -> None:
+        assert isinstance(self.guide, TourBanner)  # in a lesson, the action is disabled
         self.preferences.put("tour", True)
         self.player.go_live()
         self.guide.begin(self.history.model, self.now_ms(), self._simulated and self.faults)
         self.guide.next.setFocus()  # to go on with Space
 
-    def _write(self, node: int, value: int) -> None:
+    def _write(self, node: int | None, value: int) -> None:
         """Set a value, for the tour."""
+        assert self.link is not None
         self.link.client.set(node, PLACE, value, self.now_ms())
         self.link.flush()
 
     def _teach(self, name: str) -> None:
         """Show the lesson in another window."""
+        assert self._perform is not None
         self._show_other(name, replay=self._perform(name), lesson=name)
 
     def _show_other(self, title: str, **options) -> "Window":
@@ -561,7 +587,7 @@ class Window(QMainWindow):
 
     def _to_entry(self, row: int, column: int) -> None:
         if row >= 0:
-            self._show_frames(f"entry:{self.logs.horizontalHeaderItem(column).text()}")
+            self._show_frames(f"entry:{not_null(self.logs.horizontalHeaderItem(column)).text()}")
 
     def _to_frame(self, mark: Mark) -> None:
         self._show_frames(f"src:{mark.src} seq:{mark.seq} term:{mark.term}")
@@ -580,7 +606,7 @@ class Window(QMainWindow):
     def event(self, event: QEvent) -> bool:
         """Space and arrow keys are for the button or table with the focus. Else they move in
         time."""
-        if event.type() == QEvent.Type.ShortcutOverride:
+        if isinstance(event, QKeyEvent) and event.type() == QEvent.Type.ShortcutOverride:
             focus = self.focusWidget()
             if any(isinstance(focus, kind) and event.key() in own for kind, own in OWN_KEYS):
                 event.accept()
@@ -588,17 +614,18 @@ class Window(QMainWindow):
         return super().event(event)
 
     def dragEnterEvent(self, event: QDragEnterEvent) -> None:
-        if event.mimeData().hasUrls():
+        if not_null(event.mimeData()).hasUrls():
             event.acceptProposedAction()
 
     def dropEvent(self, event: QDropEvent) -> None:
         """Send the dropped program to all boards."""
+        assert self._drop is not None  # else the window accepts no drops
         try:
-            self._drop.take(event.mimeData().urls()[0].toLocalFile(), self.history.model)
+            self._drop.take(not_null(event.mimeData()).urls()[0].toLocalFile(), self.history.model)
         except ValueError as error:
             self.complain(str(error))
 
-    def closeEvent(self, event: QEvent) -> None:
+    def closeEvent(self, event: QCloseEvent) -> None:
         self._timer.stop()
         self.closed.emit()
         for other in self.others if self.link is not None else ():
