@@ -6,6 +6,7 @@ import pytest
 import typer
 
 from raftnow.host_ui.client.programs import Running
+from raftnow.host_ui.client.requests import DONE, Reading
 from raftnow.raft.message import LEARNER, LINEARIZABLE, VOTER
 from raftnow.tools.cli import programs
 
@@ -25,7 +26,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
 
     def read(node, time, level, part):
         values = report(current, current) if level == LINEARIZABLE else answers[node - 1]
-        return SimpleNamespace(node=node, finished=True, values=values)
+        return Reading(0, node, 0, state=DONE, values=values)
 
     link = SimpleNamespace(
         order=lambda *order: None,

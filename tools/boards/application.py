@@ -39,7 +39,9 @@ class Application:
 
     def pack(self) -> bytes:
         """The application in the format of the chip's bootloader."""
-        return self._image.save(None)
+        data = self._image.save(None)
+        assert isinstance(data, bytes)  # esptool returns them if it gets no file name
+        return data
 
     @property
     def segments(self) -> dict[int, bytes]:
@@ -50,7 +52,7 @@ class Application:
     def constants(self) -> bytearray:
         return self._constants.data
 
-    def add(self, data: bytes) -> None:
+    def add(self, data: bytes | bytearray) -> None:
         """Add constants after the others."""
         self._constants.data += data
 

@@ -56,7 +56,7 @@ class Chip:
         # A stand-in has no lines for reset and boot, nor a processor for esptool's own program.
         self._is_real = "://" not in port.loader
         self._is_fast = False
-        self._esp = None
+        self._connected: esptool.ESPLoader | None = None
         log.set_verbosity("silent")
         with self._talk():
             self._connect()
@@ -72,7 +72,7 @@ class Chip:
         """Reset the chip into its bootloader, at 115200 baud. `advice`: if it does not answer."""
         mode = "default-reset" if self._is_real else "no-reset"
         try:
-            self._esp = esptool.detect_chip(
+            self._connected = esptool.detect_chip(
                 self._address, connect_mode=mode, connect_attempts=_ATTEMPTS
             )
         except esptool.FatalError as error:
@@ -83,7 +83,7 @@ class Chip:
             self._refuse("an %s, which raftnow does not run on" % self._esp.CHIP_NAME)
         self.kind = images.KINDS[self._esp.CHIP_NAME]
         if self._is_real:
-            self._esp = esptool.run_stub(self._esp)
+            self._connected = esptool.run_stub(self._esp)
         esptool.attach_flash(self._esp)
 
     def _speed_up(self) -> None:
@@ -111,6 +111,11 @@ class Chip:
                     raise
             self._slow_down()
             return action(self._esp)
+
+    @property
+    def _esp(self) -> esptool.ESPLoader:
+        assert self._connected is not None
+        return self._connected
 
     def _refuse(self, what):
         self.close()
@@ -197,5 +202,5 @@ class Chip:
             raise BoardError("the board at %s: %s; run this again" % (self.port, first)) from None
         except OSError as error:
             raise BoardError(
-                why_not(self.port, error) if self._esp is None else gone(self.port)
+                why_not(self.port, error) if self._connected is None else gone(self.port)
             ) from None

@@ -53,7 +53,7 @@ class Flash:
         self._blank = set()  # chips of the nodes that remember no cluster
         self._has_failed = False
         self._lock = threading.Lock()  # of the images and the cluster file
-        self._cluster = None  # as it was in the file when we last read it
+        self._cluster: Cluster  # as it was in the file when we last read it
         self._here = set()  # chips of the boards of this run
 
     def run(self, ports):

@@ -122,7 +122,7 @@ class Interpreter:
             addresses_at = names_at - 4 * len(names)
             try:
                 addresses = self._read(addresses_at, "<%dI" % len(names))
-                numbers = [self._read(*self._read(at, "<I"), "<H")[0] for at in addresses]
+                numbers = [self._read(self._read(at, "<I")[0], "<H")[0] for at in addresses]
                 called = [self.strings[number] for number in numbers]
             except (ImageError, IndexError):
                 continue

@@ -58,10 +58,11 @@ def pack(partitions: Iterable[Partition]) -> bytes:
 def unpack(table: bytes) -> list[Partition]:
     """Decode the TABLE_BYTES of a table. The result is empty if they hold no table."""
     partitions = []
-    for magic, *numbers, label, _ in _ENTRY.iter_unpack(table):
+    for magic, kind, subtype, offset, size, label, _ in _ENTRY.iter_unpack(table):
         if magic != _ENTRY_MAGIC:
             break
-        partitions.append(Partition(*numbers, label.rstrip(b"\0").decode(errors="replace")))
+        name = label.rstrip(b"\0").decode(errors="replace")
+        partitions.append(Partition(kind, subtype, offset, size, name))
     return partitions
 
 

@@ -65,7 +65,7 @@ def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> N
 
 def look(link: Link, node: int) -> Firmware | None:
     """The Firmware of board `node`; None if it does not answer."""
-    told = link.read(node, ANSWER_S, STALE, FIRMWARE).values
+    told = link.read(node, ANSWER_S, STALE, FIRMWARE).values_as(bytes)
     return (
         Firmware(int.from_bytes(told[:_HASH_SIZE], "little"), told[_HASH_SIZE:]) if told else None
     )
@@ -103,10 +103,11 @@ def make(hashes: bytes, root: Path = build.ROOT) -> Program:
 def needed_at_start(root: Path) -> set[str]:
     """The source files that boards load before a patch."""
     finder = ModuleFinder([])
-    finder.add_module("raftnow").__path__ = [str(root)]
+    # The stubs of modulefinder lack the attributes __path__ and __file__ of its modules.
+    vars(finder.add_module("raftnow"))["__path__"] = [str(root)]
     finder.run_script(str(root / "boot.py"))
-    files = [module.__file__ for module in finder.modules.values() if module.__file__]
-    return {str(Path(file).relative_to(root)) for file in files}
+    files = [vars(module)["__file__"] for module in finder.modules.values()]
+    return {str(Path(file).relative_to(root)) for file in files if file}
 
 
 class _Board:

@@ -15,7 +15,7 @@ SPARE_DB = 10  # a link should be this much stronger than necessary, as people a
 AIRTIME_HIGH = 0.25  # a high share for the cluster's frames; its limit is 30 % (raft.settings)
 
 
-def listen(cluster, seconds=LISTEN_S):
+def listen(cluster, seconds: float = LISTEN_S):
     """Listen for this time; returns a dict for JSON. `links`: (from, to, dBm, loss). `airtime`: the
     share of the time in which the cluster's frames used the channel. `rate`: the rate of the
     boards. `allows`: the fastest rate that works here. Raises LinkError."""

@@ -63,7 +63,7 @@ def _examine(cluster):
         if not logs:
             return None
         newest = max(logs, key=lambda node: (logs[node], -node))
-        members = link.read(newest, LISTEN_S, STALE, MEMBERS).values
+        members = link.read(newest, LISTEN_S, STALE, MEMBERS).values_as(tuple)
     if members is None:
         raise BoardError("board %d does not answer any more: try again" % newest)
     voters = [member for member, _, role, _ in members if role == VOTER]

@@ -52,7 +52,7 @@ def _give_up(said=b"", **_):
         raise NotRunning("there is no program on the board", said.decode(errors="replace"))
 
 
-transport_serial.print = _give_up
+transport_serial.__dict__["print"] = _give_up  # hides the built-in function in that module
 
 
 class Board:
@@ -191,8 +191,10 @@ class Board:
                 yield line.decode(errors="replace").rstrip()
                 continue
             try:
-                port = self._transport.serial
-                self._unread += port.read(max(1, port.in_waiting))
+                port = _port_of(self._transport)
+                # Every subclass of SerialBase has in_waiting, but pyserial does not declare it.
+                waiting = port.in_waiting  # pyright: ignore[reportAttributeAccessIssue]
+                self._unread += port.read(max(1, waiting))
             except OSError:
                 self._reopen(end)
 
@@ -228,17 +230,23 @@ class Board:
             raise BoardError("the board at %s stopped answering: try again" % self.port) from None
         except OSError as error:
             path = error.strerror or ""
-            if not path.startswith("/"):
+            if error.errno is None or not path.startswith("/"):
                 raise BoardError(gone(self.port)) from None
             # Of the board, as mpremote tells it.
             why = os.strerror(error.errno)
             raise BoardError("the board at %s: %s: %s" % (self.port, path, why)) from None
 
 
+def _port_of(transport: transport_serial.SerialTransport) -> serial.SerialBase:
+    """The serial port itself. mpremote wraps it only while a folder is mounted."""
+    assert isinstance(transport.serial, serial.SerialBase)
+    return transport.serial
+
+
 def _open(port):
     try:
         transport = transport_serial.SerialTransport(port, _BAUD, timeout=_READ_S)
-        transport.serial.write_timeout = _WRITE_S
+        _port_of(transport).write_timeout = _WRITE_S
         return transport
     except TransportError:
         pass  # which does not say why

@@ -6,6 +6,7 @@ import warnings
 from collections.abc import Iterator
 from inspect import iscoroutinefunction
 from pathlib import Path
+from typing import TypeGuard
 
 from raftnow.firmware.cluster import Cluster
 from raftnow.tools import build
@@ -80,12 +81,13 @@ def _check_awaits(path, tree):
             name = names[0] if function.name == "main" and names else "cluster"
             if name in names and not _is_assigned(name, function):
                 for call, is_async in _forgotten(function, name, True):
-                    text = "`%s.%s(...)`" % (name, call.func.attr)
+                    method = ast.unparse(call.func)
+                    text = "`%s(...)`" % method
                     if is_async:
                         text += " needs `await`"
                     else:
-                        text += " does nothing here: use `asyncio.create_task(%s.%s(...))`"
-                        text %= (name, call.func.attr)
+                        text += " does nothing here: use `asyncio.create_task(%s(...))`"
+                        text %= method
                     raise _mistake(path, call.lineno, text)
 
 
@@ -102,7 +104,7 @@ def _forgotten(node: ast.AST, name: str, is_async: bool) -> Iterator[tuple[ast.C
         yield from _forgotten(child, name, is_async)
 
 
-def _is_coroutine(node, name):
+def _is_coroutine(node: ast.AST, name: str) -> TypeGuard[ast.Call]:
     match node:
         case ast.Call(func=ast.Attribute(value=ast.Name(id=owner), attr=method)):
             return owner == name and method in _COROUTINES

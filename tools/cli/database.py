@@ -45,9 +45,10 @@ def get(
             if board:
                 link.wait_leader(ANSWER_S)
                 reading = link.read(board, ANSWER_S)
-                if reading.values is None:
+                database = reading.values_as(dict)
+                if database is None:
                     fail(reading.reason)
-                held = {board: (reading.applied_index, reading.values)}
+                held = {board: (reading.applied_index, database)}
             else:
                 nodes = set(Cluster.load(cluster).nodes)
                 link.run(lambda: nodes <= set(link.databases()), ANSWER_S / 2)
@@ -66,7 +67,7 @@ def get(
         say(json.dumps({"leader": leader, "boards": boards}))
         return
     columns = [values for _, values in held.values()]
-    if place and not any(wanted in column for column in columns):
+    if wanted is not None and not any(wanted in column for column in columns):
         fail("there is no %s: 'raftnow get' shows all places" % place_text(wanted))
     places = [wanted] if place else dict.fromkeys(one for column in columns for one in column)
     rows = [["", *("board %d" % node for node in held)]]
@@ -112,9 +113,10 @@ def change(cluster, what, place, *texts):
             values = []
             if texts:  # the present value decides whether they are numbers or texts
                 reading = link.read(link.wait_leader(ANSWER_S), ANSWER_S, STALE)
-                if reading.values is None:
+                database = reading.values_as(dict)
+                if database is None:
                     fail(reading.reason)
-                values = read_values(what, reading.values.get(place), *texts)
+                values = read_values(what, database.get(place), *texts)
             command = link.ask(what, None, place, values, ANSWER_S)
         except ValueError as error:
             fail(error)

@@ -5,6 +5,7 @@ Results go to standard output; progress and errors go to standard error. Exit co
 """
 
 import importlib
+import io
 import sys
 
 import typer
@@ -80,7 +81,9 @@ class LazyCommands(TyperGroup):
         for heading, names in SECTIONS.items():
             formatter.write("\n%s:\n" % heading)
             for name in names:
-                summary = self.get_command(ctx, name).help.partition("\n")[0]
+                command = self.get_command(ctx, name)
+                assert command is not None and command.help
+                summary = command.help.partition("\n")[0]
                 formatter.write("  %-9s %s\n" % (name, summary))
 
 
@@ -109,7 +112,8 @@ def show_version() -> None:
 
 def main() -> None:
     """Run the command. A UserError becomes one line and exit code 1."""
-    sys.stdout.reconfigure(errors="backslashreplace")  # a file on Windows may not take a ✔
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")  # a file on Windows may not take a ✔
     if sys.argv[1:2] == ["--version"]:  # Typer's parser alone takes 0.2 s to load
         show_version()
         return

@@ -123,7 +123,7 @@ def look(link: Link, members: list[int]) -> dict[int, Running | None]:
     """{id: which program the board runs, and its errors}; None if the board does not answer."""
     readings = [link.client.read(node, link.now_ms(), STALE, PROGRAM) for node in members]
     link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)
-    return {reading.node: reading.values for reading in readings}
+    return {reading.node: reading.values_as(Running) for reading in readings}
 
 
 def lines(found):

@@ -118,9 +118,9 @@ def logs(port: Ports = None, every: All = False, cluster: ClusterFile = ""):
 
     chosen = ports.choose(port, every, cluster)
     progress("the boards restart now, one after another, so that the cluster keeps working")
-    for port in chosen:
-        found = provision.logs(port.name)
-        say("== %s: %s" % (port.name, "" if found else "this board has never crashed"))
+    for board in chosen:
+        found = provision.logs(board.name)
+        say("== %s: %s" % (board.name, "" if found else "this board has never crashed"))
         for text in found.values():
             say(text)
 

@@ -47,14 +47,13 @@ def demo(
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
     from raftnow.tools.boards.program import load as check
+    from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
     from raftnow.tools.demo.home import home_at
     from raftnow.tools.demo.running_demo import RECORDINGS
 
     make = Demo
     if bug:
-        from raftnow.tools.demo.bugs import BUGS, BrokenDemo
-
         if bug not in BUGS:
             fail("there is no bug '%s': choose one of %s" % (bug, ", ".join(BUGS)))
         make = partial(BrokenDemo, bug)
@@ -68,7 +67,7 @@ def demo(
         progress("%d simulated boards are running, at UDP port %d" % (boards, cluster.port))
         raftnow = "raftnow" if shutil.which("raftnow") else sys.argv[0]
         progress("in another terminal, you can type: %s set lamp 1" % raftnow)
-        if bug:
+        if isinstance(running, BrokenDemo):
             progress("board 3 has a bug: it %s" % running.bug.says)
         if viewer is None:
             show(cluster, seconds, plain)

@@ -58,7 +58,7 @@ class SimulatedCollector(Collector):
         names = [cluster_hash(cluster.title)]
         super().__init__(Radio(world), udp, cluster.discovery_key, names, os.urandom)
         self._world = world
-        self._shown: dict | None = None  # the state of the boards that PCs have got last
+        self._shown: tuple[dict, float] | None = None  # the boards and the speed, as last sent
         self._show_at_s = 0.0
 
     def turn(self, now_s: float) -> None:

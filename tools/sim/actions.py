@@ -3,6 +3,8 @@
 Each action is also a command of scenarios.
 """
 
+from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import wraps
 from hashlib import sha256
@@ -23,7 +25,9 @@ from raftnow.raft.message import (
     STALE,
     Message,
 )
-from raftnow.tools.sim.board import RXBUF_BYTES
+from raftnow.tools.sim.air import Air
+from raftnow.tools.sim.board import RXBUF_BYTES, Board
+from raftnow.tools.sim.checks import Checks
 from raftnow.tools.sim.client import Client
 from raftnow.tools.sim.scenario_parser import form, spelled
 
@@ -63,6 +67,7 @@ class Proposal:
     @property
     def took_ms(self):
         """Milliseconds until the answer."""
+        assert self.answered_us is not None, "no answer yet"
         return (self.answered_us - self.at_us) / 1000
 
 
@@ -82,6 +87,32 @@ class Reading:
 
 class Actions:
     """The methods of a World that change something."""
+
+    # What they use of the World.
+    seed: int
+    now_us: int
+    air: Air
+    checks: Checks
+    boards: dict[int, Board]
+    clients: list[Client]
+    proposals: list[Proposal]
+    readings: list[Reading]
+    sent: deque[bytes]
+    held: dict[int, tuple[int, list]]
+    at: Callable[[int, Callable, Any], None]
+    alive: Callable[[], list[Board]]
+    leader: Callable[[], int | None]
+    touch: Callable[[int, Callable], Any]
+    deliver: Callable[[int, bytes], None]
+    links: Callable[[str], None]
+    _new_board: Callable[..., Board]
+    _boot: Callable[[Board], None]
+    _die: Callable[[Board, str], None]
+    _wake: Callable[[Board], None]
+    _arm: Callable[[Board, int], None]
+    _call: Callable[[Board, Callable], Any]
+    _note: Callable[..., None]
+    _await_air: Callable[[int | None], None]
 
     # Boards.
 

@@ -17,6 +17,7 @@ broadcast. docs/inside.md describes the model, and what it leaves out.
 """
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from math import dist, log10
@@ -103,8 +104,8 @@ class Air(Links):
         super().__init__(rng)
         self.stations = {}
         # None, or reach(frame, stations), which returns those stations that the frame may reach.
-        self.reach = None
-        self._now_us = None
+        self.reach: Callable | None = None
+        self._now_us = 0
         self._media = {}  # channel -> _Medium
         self._waiting = []  # Stations with a frame that waits to begin
         self._due_us = None  # when the next frame of _waiting may begin
@@ -166,7 +167,9 @@ class Air(Links):
         self._aim(frame)
         if len(sender.queue) == 1:
             self._contend(sender)
-        return self.next_us()
+        due_us = self.next_us()
+        assert due_us is not None  # at least this frame is pending
+        return due_us
 
     def next_us(self) -> int | None:
         """When to call advance() next; None if nothing is going to happen."""

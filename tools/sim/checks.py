@@ -93,7 +93,7 @@ class _SeenBoard(Seen):
 
     def __init__(self, term=0):
         super().__init__(term)
-        self.state = None
+        self.state: tuple | None = None
         self.applied_index = 0
         self.snapshot_index = 0
         self.base_index = 0

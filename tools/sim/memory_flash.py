@@ -5,6 +5,10 @@ A power cut comes in the middle of a write or erase, the `cut_at`th from now on:
 PowerCut is raised, and from then on nothing changes any more.
 """
 
+TYPE_CHECKING = False  # MicroPython has no module `typing`
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
 SECTOR = 4096
 BURST = 64  # bytes that ESP-IDF writes at a time
 ERASED = b"\xff" * SECTOR
@@ -31,7 +35,7 @@ class MemoryFlash:
         self.is_off = False
         self.bad = set()
         self.unreadable = set()
-        self.log = None
+        self.log: Callable | None = None
         self.weak = {}
         self._rng = rng
 
@@ -47,6 +51,7 @@ class MemoryFlash:
         buffer[:] = self.image[begin : begin + len(buffer)]
         for at, bits in self.weak.items():
             if begin <= at < begin + len(buffer):
+                assert self._rng is not None, "weak bits need an rng"
                 buffer[at - begin] &= ~(bits & self._rng.below(256))
 
     def writeblocks(self, sector, data, offset):

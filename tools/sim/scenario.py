@@ -58,7 +58,9 @@ class Scenario:
     @property
     def answer(self):
         """`Yes` or `No`: what the simulator answered to the question."""
-        return re.search(r"^(yes|no)$", self.text, re.M)[1].capitalize()
+        found = re.search(r"^(yes|no)$", self.text, re.M)
+        assert found is not None, "the scenario has no answer"
+        return found[1].capitalize()
 
     def played(self, before=None):
         """Run the scenario; return the file's text with what its commands print now.

@@ -1,5 +1,6 @@
 """The commands of scenarios that print the state of the boards, and the names of frames."""
 
+from abc import ABC, abstractmethod
 from itertools import groupby
 
 from raftnow.host_ui.model import frames
@@ -18,8 +19,10 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.names import ROLE_NAMES, TYPE_NAMES
 from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.tools.sim.actions import Proposal
 from raftnow.tools.sim.histories import judge
 from raftnow.tools.sim.scenario_parser import CommandError, form
+from raftnow.tools.sim.world import World
 
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
 _LONG_LOG = 24  # entries; longer logs are printed as 1x40
@@ -55,8 +58,15 @@ def check_kind(word: str):
         raise CommandError("there are no frames '%s'; there are %s" % (word, ", ".join(_KINDS)))
 
 
-class ScenarioOutput:
+class ScenarioOutput(ABC):
     """The commands of a ScenarioRunner that print. Each returns lines."""
+
+    _frames: list[SentFrame]
+    _proposed: list[tuple[str, list[Proposal]]]
+
+    @property
+    @abstractmethod
+    def world(self) -> World: ...
 
     @form("logs")
     def logs(self):
@@ -130,7 +140,10 @@ class ScenarioOutput:
         """Print the members that each board's log names: voters, then learners in brackets. `3.2`
         is the second board with number 3. `x`: the board has no power; `!`: it has not joined."""
         return _together(
-            (b.id, "x" if not b.alive else "!" if b.driver.lost else _spelled(b.raft.configuration))
+            (
+                b.id,
+                "x" if not b.alive else "!" if b.running.lost else _spelled(b.raft.configuration),
+            )
             for b in self.world.boards.values()
         )
 
@@ -199,7 +212,7 @@ def _spelled(configuration):
     return voters + (" [%s]" % learners if learners else "") or "nobody"
 
 
-def _terms(board):
+def _terms(board) -> tuple[list[int | str], int]:
     """(terms of the log's entries, number of committed entries). An entry that is only in a
     snapshot is 's'. Without power: what is on the board's flash."""
     if not board.alive:

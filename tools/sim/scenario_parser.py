@@ -25,14 +25,14 @@ class _Kind(NamedTuple):
 
     pattern: str
     example: str
-    read: Callable[[str], Any]
+    read: Callable[[str], Any] | None
     write: Callable[[Any], str]
 
 
 def _one_of(meanings):
     """One of the texts in {text: meaning}."""
     texts = {meaning: text for text, meaning in meanings.items()}
-    return _Kind("|".join(meanings), next(iter(meanings)), meanings.get, texts.get)
+    return _Kind("|".join(meanings), next(iter(meanings)), meanings.get, texts.__getitem__)
 
 
 def _read_ms(word):
@@ -122,8 +122,8 @@ def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
 
 def _meant(name, text, boards):
     """The values of the argument `name`, written as `text`: several if it names several boards."""
-    if _KINDS[name].read is not None:
-        return [_KINDS[name].read(text)]
+    if read := _KINDS[name].read:
+        return [read(text)]
     if not boards:
         raise CommandError("there are no boards yet: begin with 'boards 5'")
     if text == "*":

@@ -153,10 +153,16 @@ class ScenarioRunner(ScenarioOutput):
     @property
     def world(self) -> World:
         """The World, with its boards started."""
+        world = self._world
+        if not world.events:
+            world.run(0)
+        return world
+
+    @property
+    def _world(self) -> World:
+        """The World, whose boards may not have started yet."""
         if self.given is None:
             raise CommandError("there are no boards yet: begin with 'boards 5'")
-        if not self.given.events:
-            self.given.run(0)
         return self.given
 
     # The boards.
@@ -181,7 +187,7 @@ class ScenarioRunner(ScenarioOutput):
         """`flash A [term T] [vote V] log 1 1 2x40`: board A starts with this log on its flash. The
         numbers are the terms of the entries; `2x40` is forty entries of term 2. Without `term`, the
         term is that of the last entry."""
-        board = self.given.boards[me]
+        board = self._world.boards[me]
         if board.boots:
             raise CommandError("board %d has started: put 'flash' right after 'boards'" % me)
         said = re.fullmatch(_FLASHED, " ".join(words))
@@ -200,7 +206,9 @@ class ScenarioRunner(ScenarioOutput):
         for index, term in enumerate(terms, 1):
             command = set_command(index % 5, 1000 * term + index)
             journal.entry(index, (term, COMMAND, command))
-            self.given.proposals.append(Proposal(me, command, 0))  # the checks know who proposed it
+            self._world.proposals.append(
+                Proposal(me, command, 0)
+            )  # the checks know who proposed it
         journal.sync()
 
     # Time and timers.
@@ -346,10 +354,10 @@ class ScenarioRunner(ScenarioOutput):
     def _reached(self, sent, stations):
         """Record a frame that a board sends, and apply `drop` and `hold`. Returns the stations that
         it reaches now."""
-        boards = self.given.by_mac
+        boards = self._world.by_mac
         if sent.sender.mac not in boards:
             return stations  # a client sent it
-        frame = SentFrame(sent.token, self.given.message_of(sent.token))
+        frame = SentFrame(sent.token, self._world.message_of(sent.token))
         self._frames.append(frame)
         for rule in self._rules:
             taken = [s for s in stations if s.mac in boards and rule.takes(frame, boards[s.mac].id)]

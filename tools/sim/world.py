@@ -55,7 +55,7 @@ class World(Actions):
         self,
         seed: int,
         boards: int = 5,
-        boot_spread_ms: float = BOOT_SPREAD_MS,
+        boot_spread_ms: int = BOOT_SPREAD_MS,
         drift_ppm: int = 0,
         settings: dict[str, Any] | None = None,
         joined: bool = True,
@@ -76,7 +76,8 @@ class World(Actions):
         self._listeners = []
         self.proposals = []  # every Proposal, for tools.sim.histories
         self.readings = []  # every Reading, for tools.sim.histories
-        self.transcript = None  # None, or a list of all actions: (time_us, line of a scenario)
+        # None, or a list of all actions: (time_us, line of a scenario)
+        self.transcript: list[tuple[int, str]] | None = None
         self.clients = []
         self.sent = deque(maxlen=_REMEMBERED)  # the frames of all stations, the newest last
         self.skipped_us = 0  # by how much skip() has moved all clocks forward
@@ -163,7 +164,7 @@ class World(Actions):
     def is_rested(self):
         """True if no board is busy, and none has flash sectors to erase."""
         return not any(
-            board.busy_until_us > self.now_us or board.driver.journal.store.dirty
+            board.busy_until_us > self.now_us or board.running.journal.store.dirty
             for board in self.alive()
         )
 
@@ -174,7 +175,7 @@ class World(Actions):
 
     def databases(self) -> dict[int, Any]:
         """{id: the board's database} of the boards that have power."""
-        return {board.id: contents(board.driver.machine) for board in self.alive()}
+        return {board.id: contents(board.running.machine) for board in self.alive()}
 
     def touch(self, me: int, change: Callable):
         """Call `change(core)` on board `me`, then let the board run."""
