@@ -112,6 +112,7 @@ class Peers:
         self._said_seq = 0  # of our last HELLO
         self._next_ms = 0  # earliest time of our next HELLO
         self._refilled_ms = 0  # the rate limit allows a whole burst again from then on
+        self._witnesses_until_ms = 0  # we have asked for witnesses, and take indirect echoes
 
     def refuses(self, message, now_ms, asks=True):
         """Why `message`, an authentic frame, does not count: "replay" or "unverified". None if it
@@ -181,7 +182,7 @@ class Peers:
         """Verify the sender of `message` if it echoes us (`found`), or else a witness."""
         if found is not None and found[0]:
             self._verify(message, found[0], found[0], now_ms)
-        elif self._is_unanswered(now_ms):
+        elif now_ms < self._witnesses_until_ms:
             clock_ms = self._codec.clock(now_ms)
             for src, epoch, _, seq in _unpack(message.data):
                 witness = self._find(src, epoch)
@@ -225,11 +226,11 @@ class Peers:
         return min(self._verified, key=lambda sender: _newest_sent_ms(self._verified[sender]))
 
     def _repeat_questions(self, hello, now_ms: int) -> None:
-        """Be a witness for the sender of `hello`, if it needs one for a peer that we hear."""
+        """Be a witness for the sender of `hello`, if it needs one for a frame that is fresh."""
         since_ms = self._codec.clock(now_ms) - self._late_ms
-        for src, epoch, asks, _ in _unpack(hello.data):
-            peer = self._find(src, epoch) if asks == _ASKS_OTHERS else None
-            if peer is not None and _newest_sent_ms(peer) >= since_ms:
+        for src, epoch, asks, seq in _unpack(hello.data):
+            peer = self._find(src, epoch) if asks == _ASKS_OTHERS and seq else None
+            if peer is not None and seq - peer[_AHEAD_MS] >= since_ms:
                 self._add_echo(src, epoch, 0, True, True)
                 self.answer(hello, now_ms)
 
@@ -282,10 +283,6 @@ class Peers:
         if self.due_ms is None or at_ms + spread_ms < self.due_ms:
             self.due_ms = at_ms + (self._random_below(spread_ms) if spread_ms else 0)
 
-    def _is_unanswered(self, now_ms: int) -> bool:
-        """True if we have recently asked _TRIES times without success."""
-        return self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
-
     def fill(self, hello, now_ms):
         """Put the echoes into `hello`, which leaves now. Returns (id, epoch) of the stations whose
         frames it echoes."""
@@ -294,7 +291,9 @@ class Peers:
             # A caller may send before `due_ms`. That must not delay later HELLOs without limit.
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
-        is_unanswered = self._is_unanswered(now_ms)
+        is_unanswered = self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
+        if is_unanswered:
+            self._witnesses_until_ms = now_ms + _INTERVAL_MS
         question = _ASKS_OTHERS if is_unanswered else 1
         hello.data = b"".join(
             [
