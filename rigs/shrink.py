@@ -135,6 +135,9 @@ def _told(seed, boards, seconds):
         violation = violation or campaign.broken_in(world, partial(rest, world))
     if violation is not None:
         return _Failure(options, told, True, violation)
+    if campaign.endurance_seconds(seed, seconds) and not campaign.run(seed, boards, seconds)["ok"]:
+        text = "seed %d fails in its endurance phase, which is no scenario: use 'make sim'"
+        raise NotShrunk(text % seed)
     raise NotShrunk("seed %d breaks nothing: choose a seed that fails in 'make fuzz'" % seed)
 
 

@@ -13,6 +13,7 @@ The simulated cluster:
 What uses it:
 
     faults, campaign        many runs with random faults; recorder records one for the viewer
+    endurance               the calm end of some runs, which outlasts the firmware's timers
     scenario, scenario_*    plays scenario files, such as those in lessons/
     mutants                 copies of the firmware with a known bug
 """

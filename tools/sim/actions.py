@@ -393,6 +393,28 @@ class Actions:
         """All clocks jump forward by this time, and nothing else happens."""
         self.skipped_us += round(ms * 1000)
 
+    @action("advance clock A TIME")
+    def advance_clock(self, me: int, ms: float):
+        """The node's clock jumps forward by this time. Leases are not safe then."""
+        self._shift_clock(self.boards[me], ms)
+
+    @action("stop clock A TIME")
+    def stop_clock(self, me: int, ms: float):
+        """The node's clock stands still for this time. Leases are not safe then."""
+        self._shift_clock(self.boards[me], -ms)
+
+    def _shift_clock(self, board, ms: float) -> None:
+        if board.alive:
+            self.checks.clock_jumped(ms)
+            board.shift_clock(ms)
+            self._wake(board)
+
+    @action("age A TIME")
+    def age(self, me: int, left_ms: float):
+        """From now on, the node boots as if it had run for 12 days: its epoch ends after this time,
+        and its clock passes 2**30 ms."""
+        self.boards[me].epoch_left_ms = left_ms
+
     def repair(self):
         """Repair radio, flash and power of all boards, and stop all clients."""
         self.held.clear()

@@ -11,6 +11,7 @@ from random import Random
 
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 from raftnow.tools.sim.faults import Faults, settle
 from raftnow.tools.sim.histories import judge
 from raftnow.tools.sim.recorder import Recorder
@@ -31,6 +32,9 @@ KINDS = (
 )
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
 _JUDGED_RUNS = 100  # with fewer runs, that is not checked
+_JUDGED_TIMER_RUNS = 1000  # from so many runs on, each of TIMERS must expire in one of them
+_LONG_EVERY = 20  # one seed in so many has the default settings, and outlasts every timer
+_SHORT_EVERY = 4  # one in so many has a short endurance phase
 _JUDGED_BOARDS = 3  # nor with fewer boards: they have hardly any conflicts and snapshots
 _ROOMS = {"bytes_max": 300}, {}  # a small database, which is often full, or a normal one
 _DRIFTS_PPM = (100, 9000)  # two clocks may run apart by `drift_percent`, 2 by default
@@ -79,9 +83,16 @@ def drawn(seed: int, boards: int = 0) -> dict:
     return {
         "boards": boards,
         "drift_ppm": Random("%d/drift" % seed).choice(_DRIFTS_PPM),
-        "settings": _limits(seed, boards),
+        "settings": _limits(seed, boards) if seed % _LONG_EVERY else {},
         "joined": Random("%d/joined" % seed).random() < 0.8,
     }
+
+
+def endurance_seconds(seed: int, seconds: float = FAULTS_S, only: str = "") -> float:
+    """How long the endurance phase of a run lasts. Only runs with all their faults have one."""
+    if only or seconds < FAULTS_S or seed % _SHORT_EVERY:
+        return 0
+    return SHORT_S if seed % _LONG_EVERY else LONG_S
 
 
 def run(
@@ -92,7 +103,7 @@ def run(
     only: str = "",
 ) -> dict:
     """One run: faults for `seconds` of virtual time; then everything is repaired, and all boards
-    must become equal.
+    must become equal. Some seeds go on with an endurance phase (tools.sim.endurance).
 
     `record`: the file for a recording. `only`: see Faults. Returns a dict for JSON. If a property
     did not hold, `ok` is False, and `violation` has its name, the facts, the virtual time and the
@@ -105,11 +116,13 @@ def run(
         recorder.note("faults: " + ", ".join(faults.kinds))
     began_s = time.perf_counter()
     undecided = 0
+    endurance = Endurance(world, endurance_seconds(seed, seconds, only))
 
     def play():
         nonlocal undecided
         world.run_until(seconds * 1000)
         settle(world)
+        endurance.play()
         undecided = judge(world)
 
     broken = broken_in(world, play)
@@ -128,6 +141,7 @@ def run(
         **{kind: world.checks.counts[kind] for kind in KINDS},
         "operations": len(world.proposals) + len(world.readings),
         "undecided": undecided,
+        "expired": sorted(endurance.expired),
         "hash": world.hash(),
     }
     if broken is not None:
@@ -157,8 +171,9 @@ def fuzz(runs: int, boards: int = 0, seconds: float = FAULTS_S, first_seed: int 
     first violation.
 
     Returns a dict for JSON, with sums over all runs, and the share of runs in which each kind of
-    event was `present`. `ok` is False if there was a `violation`, or if some kinds of events were
-    too `rare` to be tested. Progress and errors go to standard error.
+    event was `present`, and the number of runs in which each long timer `expired`. `ok` is False if
+    there was a `violation`, or if some kinds of events or timers were too `rare` to be tested.
+    Progress and errors go to standard error.
     """
     began_s = told_s = time.perf_counter()
     results = []
@@ -177,12 +192,16 @@ def fuzz(runs: int, boards: int = 0, seconds: float = FAULTS_S, first_seed: int 
     }
     judged = result["ok"] and runs >= _JUDGED_RUNS and not 0 < boards < _JUDGED_BOARDS
     rare = [kind for kind in KINDS if judged and present[kind] < LEAST_PRESENT]
+    expired = {name: sum(name in result["expired"] for result in results) for name in TIMERS}
+    if judged and runs >= _JUDGED_TIMER_RUNS and not boards and seconds >= FAULTS_S:
+        rare += [name for name in TIMERS if not expired[name]]
     told = {
         "ok": result["ok"] and not rare,
         "runs": len(results),
         "violations": int(not result["ok"]),
         "seconds": round(time.perf_counter() - began_s, 3),
         "present": present,
+        "expired": expired,
         "boards": boards or list(MIX),
         "first_seed": first_seed,
         **sums,

@@ -23,7 +23,8 @@ what clients, radio and flash add to it.
     no board fails         no assertion fails, there is no other exception, and no board receives
                            what contradicts its own state (rule 10)
     presence               a board accepts a frame once, and only just after it was sent (rule 2)
-    airtime                a board repeats the same frame at most 40 times a second
+    airtime                a board repeats the same frame at most 40 times a second, and recordings
+                           cause few Hellos (tools.sim.endurance)
     liveness               after the last fault there is a leader, and all databases become equal,
                            within a time limit
 
@@ -44,6 +45,7 @@ from raftnow.raft.message import (
     CONFIGURATION,
     FIRST_PC,
     GRANTED,
+    HELLO,
     PRE,
     REJECTED,
     SHARED,
@@ -108,6 +110,7 @@ class Checks(SafetyChecks):
         self.world = world
         self.votes = {}  # (term, identity) -> identity of the candidate
         self._left = {}  # frame -> (when it was sent, {(board, boot) that accepted it})
+        self._jumped_us = 0  # the sum of all clock jumps: a frame may look so much newer
         self._reads_before = 0  # reads of clients before this second
         self._second = 0
         self._said = Counter()  # (board, type, contents) of the frames sent in this second
@@ -165,6 +168,7 @@ class Checks(SafetyChecks):
     def sent(self, board, message):
         """`board` has given `message` to its radio."""
         kind, term = message.type, message.term
+        self.counts["hellos"] += kind == HELLO
         if kind > VOTE:
             return
         if kind in _SAYS:
@@ -225,12 +229,18 @@ class Checks(SafetyChecks):
             del self._left[next(iter(self._left))]
         self._left[frame] = self.world.now_us + self.world.skipped_us, set()
 
+    def clock_jumped(self, ms: float) -> None:
+        """A node's clock has gained `ms`, or lost it if that is negative."""
+        self._jumped_us += round(1000 * abs(ms))
+
     def takes(self, board, frame, message):
         """`board` accepts `frame`."""
         left_us, takers = self._left.get(frame, (-_PC_AGE_US, set()))
         age_us = self.world.now_us + self.world.skipped_us + board.elapsed_us - left_us
         drift_us = 2 * self.world.drift_ppm * min(self.world.now_us, _KNOWN_US) // 1_000_000
-        if age_us - drift_us > (_PC_AGE_US if message.src >= FIRST_PC else _AGE_US):
+        if age_us - drift_us - self._jumped_us > (
+            _PC_AGE_US if message.src >= FIRST_PC else _AGE_US
+        ):
             what = "board %d accepts a %s of board %d that is %d ms old"
             facts = (board.id, TYPE_NAMES[message.type], message.src, age_us // 1000)
             self.broken("presence", what, *facts)

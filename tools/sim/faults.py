@@ -11,6 +11,8 @@ from raftnow.raft.message import (
     CANDIDATE,
     COMMITTED,
     EVERYONE,
+    FIRST_PC,
+    HELLO,
     LEARNER,
     LEASE,
     LINEARIZABLE,
@@ -24,6 +26,8 @@ from raftnow.tools.sim.workload import Workload
 LIVENESS_MS = 10_000  # 33 of the longest election timeouts
 _KIND = "kind_"  # the names of methods that are kinds of faults begin with this
 _SHARE = 0.5  # of the runs that have a given kind of fault
+_SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
+_JUMP_MAX_MS = 1500
 _SILENT_US = 400_000  # after this time, a leader knows that a board is silent
 _TEST_US = 500_000  # longer than a lease and an election together
 _DEPOSED_US = 1_000_000  # a leader that nobody hears may go on for this time
@@ -60,7 +64,7 @@ class Faults:
             raise ValueError("there are only these faults: " + ",".join(kinds))
         for name in kinds:
             # Both numbers are used up for every kind, so that leaving one out changes no other.
-            exists, strength = random.random() < _SHARE, random.random()
+            exists, strength = random.random() < _SHARES.get(name, _SHARE), random.random()
             if name in sure or exists and not only:
                 self.kinds.append(name)
                 getattr(self, _KIND + name)(strength)
@@ -181,6 +185,28 @@ class Faults:
             self._every(5000 - 4000 * strength, self.world.jam, ms)
         if self.random.random() < 0.5:
             self._every(5000 - 4000 * strength, self._carry)
+
+    def kind_clock_jumps(self, strength):
+        """Clocks jump forward or stand still, as in light sleep. Then nobody reads by lease."""
+        self._every(5000 - 4000 * strength, partial(jump_clock, self.world, self.random))
+
+    def kind_floods(self, strength):
+        """The attacker plays back hundreds of frames a second to all nodes."""
+        play = partial(flood, self.world, self.random, 500, 50 + 450 * strength)
+        self._every(8000, play)
+
+    def kind_one_way_links(self, strength):
+        """One node cannot hear another, until the end of the run."""
+        if len(self._ids) > 1:
+            # Other faults heal all links now and then.
+            self._every(
+                500 - 400 * strength, partial(self.world.cut, *self.random.sample(self._ids, 2))
+            )
+
+    def kind_epochs(self, strength):
+        """Nodes boot shortly before their epoch ends."""
+        for me in self._ids:
+            self.world.age(me, self.random.randrange(100, int(8000 - 6000 * strength)))
 
     # How faults happen again and again.
 
@@ -378,7 +404,9 @@ class Faults:
             self._read_at(self.random.choice(alive).id)
 
     def _read_at(self, me):
-        self.world.read(me, self.random.choice((LINEARIZABLE, LEASE, LEASE, STALE)))
+        level = self.random.choice((LINEARIZABLE, LEASE, LEASE, STALE))
+        is_unsafe = level == LEASE and "clock_jumps" in self.kinds
+        self.world.read(me, LINEARIZABLE if is_unsafe else level)
 
     def _wipe(self):
         """A board's power is cut, then its flash is erased. Until the leader knows that it is
@@ -426,6 +454,26 @@ class Faults:
             self._propose(self.random.choice(others))
 
 
+def jump_clock(world, random: Random) -> None:
+    """The clock of a random node jumps forward, or stands still."""
+    jump = random.choice((world.advance_clock, world.stop_clock))
+    jump(random.choice(list(world.boards)), random.randrange(50, _JUMP_MAX_MS))
+
+
+def flood(world, random: Random, ms: float, per_second: float) -> None:
+    """For the next `ms`, all nodes hear recordings of the frames that call for a handshake: Hellos,
+    and frames of clients."""
+    numbers = [n for n, frame in enumerate(world.sent) if frame[1] == HELLO or frame[4] >= FIRST_PC]
+
+    def play(number):
+        for me in world.boards:
+            world.play_back(number, me)
+
+    if numbers:
+        for number in random.choices(numbers, k=int(per_second * ms / 1000)):
+            world.at(world.now_us + random.randrange(int(1000 * ms)), play, number)
+
+
 def settle(world):
     """Repair radio, flash and power of all boards. Then there must be a leader, a write must
     succeed, and all databases must become equal. Raises Violation."""
@@ -463,13 +511,13 @@ def _committed_everywhere(world):
     return done
 
 
-def demand(world, predicate, what):
-    """Let time pass until `predicate()`. Raises Violation if it takes too long."""
-    if not world.run_until_true(predicate, LIVENESS_MS):
+def demand(world, predicate, what, limit_ms=LIVENESS_MS):
+    """Let time pass until `predicate()`. Raises Violation if that takes more than `limit_ms`."""
+    if not world.run_until_true(predicate, limit_ms):
         boards = "; ".join(
             "board %d term %d, %d/%d"
             % (b.id, b.raft.term, b.raft.applied_index, b.raft.log.last_index)
             for b in world.alive()
         )
         facts = "%d ms after the last fault, still missing: %s; leader %s; %s"
-        raise world.violation("liveness", facts % (LIVENESS_MS, what, world.leader(), boards))
+        raise world.violation("liveness", facts % (limit_ms, what, world.leader(), boards))

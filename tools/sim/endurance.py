@@ -1,0 +1,187 @@
+"""The endurance phase of a fuzz run: a repaired cluster has to stay available, for longer than the
+firmware's longest timer.
+
+Among many faults, a lost write or a node without a leader is normal. Here faults are mild and far
+apart, so the checks can be strict: every node follows the leader, every write is committed, and
+recordings cause few Hellos. Epochs end, clocks jump, recordings flood the channel, a collector
+disappears, and one node is dead or unheard by the leader for the whole time."""
+
+from random import Random
+from types import SimpleNamespace
+
+from raftnow.collector.finder import Finder
+from raftnow.firmware.membership import peers
+from raftnow.firmware.radio import channels
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.sim.faults import demand, flood, jump_clock, settle
+from raftnow.tools.sim.workload import Workload
+
+SHORT_S = 20
+LONG_S = 680  # the longest timers last 600 s, and some start only after the first minute
+_FAULTS = 4  # clock jumps and floods in a phase, on average
+_PAUSE_MAX_MS = 10_000  # between two rounds
+_RECOVERY_MS = 3000
+_FLOOD_MS = 3000
+_HELLOS_MAX = 8  # per node and second during a flood: the rate limit, its burst, real handshakes
+_COLLECTOR_MS = 2000
+
+
+def _proof_ages_ms(board) -> list[int]:
+    """How long ago the node has verified each of its peers."""
+    clock_ms = board.driver.codec.clock(board.clock_ms())
+    return [
+        clock_ms - peer[peers._VERIFIED_AT_MS] for peer in board.driver.peers._verified.values()
+    ]
+
+
+def _has_given_up_collector(board) -> bool:
+    heard_ms = board.driver.channels._collector_ms
+    return heard_ms is not None and board.clock_ms() - heard_ms >= channels._FORGOTTEN_MS
+
+
+# The timers of a minute or more in the code that the simulator runs, as the report names them.
+TIMERS = ("epoch", "reverification", "verification", "collector", "promotion", "replacement")
+
+
+class Endurance:
+    """The endurance phase of `world`, which lasts `seconds`; 0: there is none.
+
+    Attributes:
+        expired: those of TIMERS that were seen to expire.
+    """
+
+    def __init__(self, world, seconds: float):
+        self.world = world
+        self.expired: set[str] = set()
+        self._seconds = seconds
+        self._random = Random("%d/endurance" % world.seed)
+        self._workload = Workload(world.boards[1].config.new_machine())
+        self._one_way = ()  # (a node, the node that cannot hear it)
+        self._voters = set()  # at the last look
+
+    def play(self) -> None:
+        """Play the phase, and repair everything again.
+
+        Raises:
+            Violation: a property does not hold.
+        """
+        if not self._seconds:
+            return
+        world = self.world
+        self._restart_all()
+        self._show_collector()
+        self._begin_lasting_fault()
+        self._voters = set(self._configuration().voters)
+        end_ms = world.now_ms + 1000 * self._seconds
+        pause_ms = min(1000 * self._seconds / _FAULTS, _PAUSE_MAX_MS)
+        while world.now_ms < end_ms:
+            next_ms = world.now_ms + pause_ms
+            if self._random.random() < _FAULTS * pause_ms / (1000 * self._seconds):
+                self._random.choice((self._flood, self._jump_clock))()
+            demand(world, self._all_follow, "every node follows the leader", _RECOVERY_MS)
+            self._note_timers()
+            self._write()
+            world.run_until(max(world.now_ms, next_ms))
+        settle(world)
+
+    def _restart_all(self) -> None:
+        """Some nodes' epochs end early in this phase. The others' timers run undisturbed."""
+        world = self.world
+        for me, board in world.boards.items():
+            board.epoch_left_ms = None
+            if self._random.random() < 0.4:
+                world.age(me, self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S))
+            world.reset(me)
+        settle(world)
+        self._write()
+
+    def _show_collector(self) -> None:
+        """A collector announces itself for a moment, and never again."""
+        world, config = self.world, self.world.boards[1].config
+        radio = SimpleNamespace(
+            channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
+        )
+        key = KeyRing(config.key).discovery_key(0)
+        keys = [cluster_hash(config.cluster)], key, config.key_number
+        finder = Finder(*keys, radio, self._random.randbytes, int(world.now_ms), None, None)
+        end_ms = world.now_ms + _COLLECTOR_MS
+
+        def hear(frame):
+            if world.now_ms < end_ms:
+                world.at(world.now_us, answer, frame)
+
+        def answer(frame):
+            finder.heard(frame, len(frame), int(world.now_ms))
+
+        world.hear_all(hear)
+        while world.now_ms < end_ms:
+            world.run_until(finder.tick(int(world.now_ms)))
+
+    def _configuration(self):
+        demand(self.world, self.world.leader, "a leader", _RECOVERY_MS)
+        return self.world.boards[self.world.leader()].raft.configuration
+
+    def _begin_lasting_fault(self) -> None:
+        """A voter dies, or the leader cannot hear it, if the others are still a majority."""
+        voters = [who & 0xFF for who in self._configuration().voters]
+        leader = self.world.leader()
+        if len(voters) < 3:
+            return
+        victim = self._random.choice([me for me in voters if me != leader])
+        if self._random.random() < 0.5:
+            self.world.crash(victim)
+        else:
+            self._one_way = victim, leader
+            self.world.cut(victim, leader)
+
+    def _jump_clock(self) -> None:
+        jump_clock(self.world, self._random)
+        self.world.run(_RECOVERY_MS)
+
+    def _flood(self) -> None:
+        world = self.world
+        before = world.checks.counts["hellos"]
+        flood(world, self._random, _FLOOD_MS, self._random.choice((10, 100)))
+        world.run(_FLOOD_MS)
+        hellos = world.checks.counts["hellos"] - before
+        if hellos > _HELLOS_MAX * len(world.boards) * _FLOOD_MS / 1000:
+            facts = "recordings have caused %d Hellos within %d ms" % (hellos, _FLOOD_MS)
+            raise world.violation("airtime", facts)
+
+    def _all_follow(self) -> bool:
+        """True if there is a leader, and every node that can hear it follows it."""
+        leader = self.world.leader()
+        return leader is not None and all(
+            board.raft.leader == leader or (leader, board.id) == self._one_way
+            for board in self.world.alive()
+        )
+
+    def _write(self) -> None:
+        """Each node that has all its links writes once."""
+        world = self.world
+        asked = [
+            world.propose(board.id, self._workload.sure_command(-len(world.proposals)))
+            for board in world.alive()
+            if board.id not in self._one_way
+        ]
+        demand(world, lambda: all(one.code is not None for one in asked), "the result of a write")
+        for one in asked:
+            if one.code != COMMITTED:
+                facts = "node %d answers a write with code %d, although the cluster is available"
+                raise world.violation("liveness", facts % (one.board, one.code))
+
+    def _note_timers(self) -> None:
+        boards = self.world.alive()
+        ages_ms = [age_ms for board in boards for age_ms in _proof_ages_ms(board)]
+        before, self._voters = self._voters, set(self._configuration().voters)
+        is_long = self._seconds >= LONG_S  # short runs have short membership timers
+        seen = {
+            "epoch": any(board.driver.codec.epoch > board.boot_epoch for board in boards),
+            "reverification": any(age_ms >= peers._VERIFIED_MS // 2 for age_ms in ages_ms),
+            "verification": any(age_ms >= peers._VERIFIED_MS for age_ms in ages_ms),
+            "collector": any(map(_has_given_up_collector, boards)),
+            "promotion": is_long and self._voters - before,
+            "replacement": is_long and before - self._voters,
+        }
+        self.expired.update(name for name in TIMERS if seen[name])
