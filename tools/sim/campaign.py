@@ -18,6 +18,7 @@ from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.world import World
 
 MIX = (3, 5, 7)  # numbers of boards; the seed chooses one
+_LONG_MIX = (3, 5, 3)  # the same for long runs, whose cost grows with the square of it
 FAULTS_S = 30
 KINDS = (
     "elections",
@@ -33,7 +34,7 @@ KINDS = (
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
 _JUDGED_RUNS = 100  # with fewer runs, that is not checked
 _JUDGED_TIMER_RUNS = 1000  # from so many runs on, each of TIMERS must expire in one of them
-_LONG_EVERY = 20  # one seed in so many has the default settings, and outlasts every timer
+_LONG_EVERY = 40  # one seed in so many has the default settings, and outlasts every timer
 _SHORT_EVERY = 4  # one in so many has a short endurance phase
 _JUDGED_BOARDS = 3  # nor with fewer boards: they have hardly any conflicts and snapshots
 _ROOMS = {"bytes_max": 300}, {}  # a small database, which is often full, or a normal one
@@ -79,11 +80,12 @@ def broken_in(world: World, play: Callable[[], None]) -> Violation | None:
 
 def drawn(seed: int, boards: int = 0) -> dict:
     """The options of a World with faults that follow from the seed."""
-    boards = boards or MIX[seed % len(MIX)]
+    is_long = seed % _LONG_EVERY == 0
+    boards = boards or (_LONG_MIX if is_long else MIX)[seed % len(MIX)]
     return {
         "boards": boards,
         "drift_ppm": Random("%d/drift" % seed).choice(_DRIFTS_PPM),
-        "settings": _limits(seed, boards) if seed % _LONG_EVERY else {},
+        "settings": {} if is_long else _limits(seed, boards),
         "joined": Random("%d/joined" % seed).random() < 0.8,
     }
 
@@ -110,6 +112,7 @@ def run(
     command that shows it again. Raises RecordingError.
     """
     world, faults = prepare(seed, boards, seconds, only=only)
+    first_boards = len(world.boards)
     if record:
         recorder = Recorder(world)
         recording = recorder.live.record(record)
@@ -133,7 +136,7 @@ def run(
     result = {
         "ok": broken is None,
         "seed": seed,
-        "boards": len(world.boards),
+        "boards": first_boards,
         "faults": faults.kinds,
         "virtual_seconds": round(world.now_us / 1e6, 3),
         "seconds": round(time.perf_counter() - began_s, 3),

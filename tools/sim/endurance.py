@@ -13,7 +13,7 @@ from raftnow.collector.finder import Finder
 from raftnow.firmware.membership import peers
 from raftnow.firmware.radio import channels
 from raftnow.raft.auth import KeyRing, cluster_hash
-from raftnow.raft.message import COMMITTED
+from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.tools.sim.faults import demand, flood, jump_clock, settle
 from raftnow.tools.sim.workload import Workload
 
@@ -25,6 +25,7 @@ _RECOVERY_MS = 3000
 _FLOOD_MS = 3000
 _HELLOS_MAX = 8  # per node and second during a flood: the rate limit, its burst, real handshakes
 _COLLECTOR_MS = 2000
+_CHANGE_MS = 100  # enough to commit a membership change
 
 
 def _proof_ages_ms(board) -> list[int]:
@@ -70,6 +71,7 @@ class Endurance:
             return
         world = self.world
         self._restart_all()
+        self._promote_all()
         self._show_collector()
         self._begin_lasting_fault()
         self._voters = set(self._configuration().voters)
@@ -95,6 +97,12 @@ class Endurance:
             world.reset(me)
         settle(world)
         self._write()
+
+    def _promote_all(self) -> None:
+        """The faults before may have left few voters. The leader rejects what it cannot do."""
+        for me in self.world.boards:
+            self.world.change(VOTER, me)
+            self.world.run(_CHANGE_MS)
 
     def _show_collector(self) -> None:
         """A collector announces itself for a moment, and never again."""
@@ -123,13 +131,18 @@ class Endurance:
         return self.world.boards[self.world.leader()].raft.configuration
 
     def _begin_lasting_fault(self) -> None:
-        """A voter dies, or the leader cannot hear it, if the others are still a majority."""
+        """A voter dies and a spare node joins, or the leader cannot hear a voter. That needs three
+        voters, so that the others are still a majority."""
+        dies = self._random.random() < 0.5
+        if dies:
+            self.world.join(len(self.world.boards) + 1)
+            settle(self.world)
         voters = [who & 0xFF for who in self._configuration().voters]
         leader = self.world.leader()
         if len(voters) < 3:
             return
         victim = self._random.choice([me for me in voters if me != leader])
-        if self._random.random() < 0.5:
+        if dies:
             self.world.crash(victim)
         else:
             self._one_way = victim, leader
