@@ -14,6 +14,7 @@ term, and hears that a majority has them on flash, knows without another frame t
 committed.
 """
 
+from raftnow.raft.membership import MEMBERS_MAX
 from raftnow.raft.message import ACK, FOLLOWER, NOBODY, PROMISED, SUCCESS, VOTE, VOTER, const
 
 _BEATS = const(4)  # heartbeats from one ack of an idle voter to its next
@@ -324,6 +325,8 @@ def on_ack(raft, message):
     if message.term != raft.term or not message.flags & SUCCESS:
         return
     heard = raft.heard
+    if len(heard.acks) > MEMBERS_MAX:
+        heard.acks.clear()  # some are of former members; the leader tells us what is committed
     heard.acks[message.sender] = max(heard.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
     if message.heard_seq == heard.seq and message.flags & PROMISED:

@@ -194,9 +194,8 @@ class Programs:
         channel, program, before, patch, server = raft.sessions.shared
         if not number == program == self.runs or number == before:
             return
-        if who not in self._fails_on:
-            self._fails_on.append(who)
         boards = raft.configuration.voters + raft.configuration.learners
+        self._fails_on = [one for one in boards if one == who or one in self._fails_on]
         if 2 * len(self._fails_on) > len(boards):
             try:
                 # Both numbers are the same from now on, so this program is not given up in turn.

@@ -2,7 +2,7 @@
 overheard)."""
 
 from raftnow.raft.database import set_command
-from raftnow.raft.membership import Configuration
+from raftnow.raft.membership import MEMBERS_MAX, Configuration
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -55,6 +55,15 @@ def sent(table, kind=ACK):
             frames.append(frame)
     table.frames[:] = []
     return [table.read(frame) for frame in frames]
+
+
+def test_acks_of_former_members_do_not_pile_up_within_a_term():
+    table, raft = follower()
+    members = raft.configuration.members
+    for incarnation in range(2, 100):
+        raft.configuration = Configuration(members).changed(2, incarnation, LEARNER, 2)
+        hear(table, told(ACK, 2, 1, incarnation=incarnation, dst=1, flags=SUCCESS, index=1))
+        assert incarnation << 8 | 2 in raft.heard.acks and len(raft.heard.acks) <= MEMBERS_MAX + 1
 
 
 # What is committed.

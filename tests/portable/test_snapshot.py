@@ -189,6 +189,14 @@ def test_chunks_out_of_order_only_name_what_is_wanted():
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, len(snapshot.image))]
 
 
+def test_empty_chunks_take_no_memory():
+    table = led()
+    snapshot = Snapshot(50, 1, pack(table[1]).image)
+    for _ in range(10):
+        table[2].step(chunk(snapshot, 0, b""), table.now_ms)
+    assert table[2].incoming.chunks == []
+
+
 def test_a_damaged_image_is_wanted_again():
     table = led()
     raft = table[2]

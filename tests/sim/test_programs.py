@@ -64,3 +64,16 @@ def test_a_program_that_fails_on_most_boards_is_replaced_by_the_previous_one():
         world.boards[me].driver.programs.failed("app.py line 1: NameError: x")
         world.boards[me].driver.programs.give_up()
     assert world.run_until_true(lambda: running(world) == good, 5000)
+
+
+def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
+    world = World(1, 3)
+    assert world.run_until_true(world.leader, 5000)
+    world.program(1)
+    world.run(2000)
+    programs = world.boards[world.leader()].driver.programs
+    number = programs.runs
+    for incarnation in range(2, 100):
+        programs.note_failure(incarnation << 8 | 2, number)
+    world.run(1000)
+    assert number and programs.runs == number and programs._fails_on == []
