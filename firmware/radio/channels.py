@@ -197,8 +197,14 @@ class Channels:
         if message.type == codes.DISCOVER:
             self._on_discover(message, now_ms)
         elif 1 <= message.channel <= CHANNELS:
+            is_of_node = message.src != codes.NOBODY
+            if is_of_node and message.data == self._asked and message.index >= self._index:
+                # This answer is enough. It is a recording only if the question is one, too.
+                self._asked = None
+            # A question makes other nodes answer: ask only about what would change something.
+            matters = not is_of_node or message.channel != self.home
             peers = self._peers
-            if peers.refuses(message, now_ms) is None:
+            if peers.refuses(message, now_ms, matters) is None:
                 self._on_announce(message, message.channel, now_ms)
             if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits:
                 self._discover(now_ms)  # verifies the sender
@@ -239,8 +245,6 @@ class Channels:
                     self._visits = 1
                     self._due_ms = now_ms
             return
-        if message.data == self._asked and message.index >= self._index:
-            self._asked = None  # this answer is enough
         if (message.index, channel) > (self._index, self.home):
             self._index = message.index
             if channel != self.home:

@@ -10,6 +10,7 @@ from typer.testing import CliRunner
 
 from raftnow.raft.database import set_command
 from raftnow.raft.message import (
+    ANNOUNCE,
     COMMITTED,
     DISCOVER,
     FORWARD,
@@ -180,6 +181,19 @@ def test_questions_that_are_played_back_get_no_answers(kind):
         world.run(4)
     world.run(300)
     assert sum(one.code == COMMITTED for one in asked) >= 95
+
+
+def test_a_recorded_discover_gets_one_answer_from_the_whole_cluster():
+    world = led(boards=7)
+    world.run(12_000)  # they look around every 10 s
+    recorded = next(frame for frame in world.sent if frame[1] == DISCOVER)
+    world.sent.clear()
+    for _ in range(20):
+        for me in world.boards:
+            world.deliver(me, recorded)
+        world.run(100)
+    caused = [frame for frame in world.sent if frame[1] in (DISCOVER, ANNOUNCE)]
+    assert 20 <= len(caused) <= 30
 
 
 def test_an_old_command_that_is_played_back_does_not_even_reach_the_log():
