@@ -1,4 +1,10 @@
-"""Milliseconds since boot that never wrap, from ticks that wrap at 2**30 (12.4 days)."""
+"""Milliseconds since boot that never wrap, from ticks that wrap at 2**30 (12.4 days).
+
+From then on the time is no small integer, so each calculation with it allocates. That is garbage,
+not a leak: an idle follower makes about half as much again. We accept it. With times that wrap,
+every deadline in the core would need ticks arithmetic, and one plain comparison could break a
+lease; a planned restart would interrupt the app.
+"""
 
 import time
 

@@ -55,6 +55,20 @@ def test_writes_before_during_and_after_an_epoch_change_are_committed():
     assert results == [COMMITTED] * 20
 
 
+def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
+    testbed = Testbed(1, step_ms=50)
+    testbed.boot(1)
+    testbed.run(1000)
+    codec = testbed[1].driver.codec
+    epoch = codec.epoch
+    age(testbed, 1)
+    testbed.run(59_000)
+    assert codec.epoch == epoch
+    testbed.run(2000)
+    assert codec.epoch == epoch + 1
+    testbed.write(7)
+
+
 def test_after_a_power_cut_no_frame_number_is_used_again():
     testbed = led()
     age(testbed, 2)

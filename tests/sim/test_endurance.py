@@ -1,0 +1,73 @@
+"""The endurance phase notices bugs that only a calm cluster shows."""
+
+import pytest
+
+from raftnow.firmware.membership import peers
+from raftnow.firmware.membership.peers import Peers
+from raftnow.raft.proposals import Proposals
+from raftnow.raft.sessions import client_name
+from raftnow.tools.sim import campaign
+from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.endurance import SHORT_S, TIMERS, Endurance
+from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.world import World
+
+
+def endure(seeds: range, seconds: float = SHORT_S) -> set[str]:
+    """Play the phase in a new cluster for each seed; return the timers that have expired."""
+    expired = set()
+    for seed in seeds:
+        world = World(seed, 3)
+        settle(world)
+        endurance = Endurance(world, seconds)
+        endurance.play()
+        expired |= endurance.expired
+    return expired
+
+
+def test_a_correct_cluster_passes_and_epochs_end():
+    assert "epoch" in endure(range(4))
+
+
+def test_a_node_that_is_shut_out_after_a_clock_jump_is_noticed(monkeypatch):
+    monkeypatch.setattr(Peers, "_forget", lambda *_: None)
+    verify = Peers._verify
+
+    def verify_once(self, message, *times):
+        if self._peer_of(message) is None:
+            verify(self, message, *times)
+
+    monkeypatch.setattr(Peers, "_verify", verify_once)
+    with pytest.raises(Violation, match="liveness"):
+        endure(range(20))
+
+
+def test_hellos_without_a_rate_limit_are_noticed(monkeypatch):
+    monkeypatch.setattr(peers, "_BURST", 1000)
+    with pytest.raises(Violation, match="recordings have caused"):
+        endure(range(20))
+
+
+def test_a_session_that_is_lost_with_the_epoch_is_noticed(monkeypatch):
+    def client(self):
+        return client_name(self.raft.me, self.raft.identity >> 8, self.raft.epoch)
+
+    monkeypatch.setattr(Proposals, "_client", client)
+    with pytest.raises(Violation, match="answers a write with code"):
+        endure(range(20))
+
+
+def test_an_unheard_follower_without_witnesses_is_noticed(monkeypatch):
+    monkeypatch.setattr(Peers, "_repeat_questions", lambda *_: None)
+    with pytest.raises(Violation, match="every node follows the leader"):
+        endure(range(40))
+
+
+@pytest.mark.slow
+def test_a_long_phase_outlasts_every_timer():
+    expired = set()
+    for seed in range(10):
+        expired |= endure(range(seed, seed + 1), campaign.endurance_seconds(0))
+        if expired == set(TIMERS):
+            return
+    pytest.fail("never expired: %s" % (set(TIMERS) - expired))
