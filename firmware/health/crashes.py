@@ -25,6 +25,8 @@ class Crashes:
 
     def __init__(self, numbers):
         self._numbers = numbers
+        self._was_reset = False  # this boot follows a reset, not a power cut or deep sleep
+        self._can_count = True
 
     def starts(self):
         """How often the firmware has started on this board."""
@@ -32,7 +34,7 @@ class Crashes:
 
     def began(self):
         """The firmware starts now."""
-        self.set("starts", (self.starts() + 1) & 0x3FFFFFFF)
+        self._can_count = self.set("starts", (self.starts() + 1) & 0x3FFFFFFF)
         self.set("running", 1)
 
     def ended(self):
@@ -51,6 +53,7 @@ class Crashes:
     def unseen(self, cause):
         """Call this first at boot: counts a crash that the firmware could not log itself. Returns
         what happened, None if there was none. `cause`: of machine.reset_cause()."""
+        self._was_reset = cause in (_RESET, _WATCHDOG)
         if not self.get("running"):
             return None
         if cause == _WATCHDOG:
@@ -67,8 +70,9 @@ class Crashes:
         return self.get("crashes")
 
     def is_last_try(self) -> bool:
-        """True if one more crash would leave the board at the prompt."""
-        return self.in_a_row() >= MANY - 1
+        """True if one more crash would leave the board at the prompt. If NVS is full, so that
+        crashes cannot be counted, that is assumed after any reset."""
+        return self.in_a_row() >= MANY - 1 or (self._was_reset and not self._can_count)
 
     def are_many(self):
         """True after MANY crashes in a row, but only once: the next boot tries again."""

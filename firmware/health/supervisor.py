@@ -36,15 +36,15 @@ clock = Clock()
 def needs_safe_mode():
     """True if the board has to stay at the prompt. Prints and logs why. boot.py calls this."""
     why = None
-    lost = _get_crashes().unseen(machine.reset_cause())
+    lost = get_crashes().unseen(machine.reset_cause())
     if lost:
         _log(lost)
     if _is_held(button()):
         why = "the BOOT button is held"
-    elif _get_crashes().are_many():
-        patch = _get_crashes().get(nvs.PATCH)
+    elif get_crashes().are_many():
+        patch = get_crashes().get(nvs.PATCH)
         if patch > 0:
-            _get_crashes().set(nvs.PATCH, -patch)
+            get_crashes().set(nvs.PATCH, -patch)
             _log("%d crashes in a row: from now on without patch %d" % (crashes.MANY, patch))
         else:
             why = "%d crashes in a row" % crashes.MANY
@@ -59,14 +59,14 @@ def run(start):
     """Start the firmware. `start()` sets up the board and returns (`run`, None), where `run()` does
     not return; or (None, why) if the board has to stay at the prompt. If one of them raises, that
     is a crash: it is logged and counted, and the board restarts."""
-    _get_crashes().began()
+    get_crashes().began()
     try:
-        patch = _get_crashes().get(nvs.PATCH)
+        patch = get_crashes().get(nvs.PATCH)
         if patch > 0:
             start_watchdog(10)  # the patch may block the board
             from raftnow.firmware.programs import patches
 
-            _get_crashes().set(nvs.PATCH, patches.install(patch))
+            get_crashes().set(nvs.PATCH, patches.install(patch))
         run, why = start()
         if run is not None:
             run()
@@ -79,7 +79,7 @@ def run(start):
         why = "stopped from the keyboard after a crash"
     # A PC that wants the prompt may send Ctrl-C twice: ignore the second one.
     micropython.kbd_intr(-1)
-    _get_crashes().ended()
+    get_crashes().ended()
     _leave_watchdog(_DAY_MS)
     _say(why)
     micropython.kbd_intr(3)
@@ -96,9 +96,9 @@ def restart(why, is_crash=False):
     """Restart the board on purpose. That is logged, and counted only if `is_crash` is set."""
     _log("restarts: " + why)
     if is_crash:
-        _get_crashes().crashed()
+        get_crashes().crashed()
     else:
-        _get_crashes().ended()
+        get_crashes().ended()
     machine.reset()
 
 
@@ -107,7 +107,7 @@ def start_watchdog(timeout_s):
     global _is_armed
     _is_armed = True
     feed = machine.WDT(timeout=timeout_s * 1000).feed
-    return Watchdog(feed, _get_crashes().forget, clock.now_ms())
+    return Watchdog(feed, get_crashes().forget, clock.now_ms())
 
 
 def button():
@@ -141,7 +141,8 @@ def _is_held(pin):
         return False
 
 
-def _get_crashes():
+def get_crashes() -> crashes.Crashes:
+    """The crash counter of this board."""
     global _crashes
     if _crashes is None:
         try:
@@ -158,7 +159,7 @@ def _crash(error):
     gc.collect()  # the log needs memory, which may have run out
     counted = False
     try:
-        counted = _get_crashes().crashed()
+        counted = get_crashes().crashed()
         log_error(error)
     except BaseException:
         pass  # restart all the same
@@ -180,7 +181,7 @@ def _leave_watchdog(timeout_ms):
 def _log(what, tell=None):
     cause = machine.reset_cause()
     cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
-    place = (_get_crashes().starts(), clock.now_ms(), cause, what)
+    place = (get_crashes().starts(), clock.now_ms(), cause, what)
     try:
         crashes.write("start %d, %d ms, after %s: %s" % place, tell)
     except OSError as error:

@@ -13,10 +13,8 @@ import time
 import machine
 
 from raftnow.firmware.health import supervisor
-from raftnow.firmware.health.crashes import Crashes
 from raftnow.firmware.programs import stopper
 from raftnow.firmware.programs.runner import GREEDY, Platform, Run, Runner
-from raftnow.firmware.storage import nvs
 from raftnow.raft.message import const
 
 _SLOW_MS = const(100)  # two heartbeats: if the program runs longer without `await`, it is warned
@@ -40,7 +38,7 @@ class BoardPlatform(Platform):
         self._modules = _others()
         self._is_mounted = False
         self._stopper: stopper.Stopper | None = None
-        self._runner = Runner(node.driver, self, Crashes(nvs.Numbers()), is_boot)
+        self._runner = Runner(node.driver, self, supervisor.get_crashes(), is_boot)
 
     def run_until_replaced(self) -> None:
         """Run the node and the app until another app has to run."""

@@ -75,6 +75,19 @@ def test_if_nvs_is_full_nothing_is_counted():
         assert board.unseen(WATCHDOG) is None and not board.are_many()
 
 
+def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
+    """An app can fill NVS and then crash the board. Only a start without it ends that loop."""
+    for is_full in (False, True):
+        for cause in (POWER_ON, SOFT, RESET, WATCHDOG):
+            numbers = MemoryNumbers()
+            if is_full:
+                numbers.set = lambda name, value: False
+            board = Crashes(numbers)
+            board.unseen(cause)
+            board.began()
+            assert board.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
+
+
 def test_the_log_keeps_the_last_entries_and_stays_small():
     with Folder("crashes"):
         crashes.write("first")

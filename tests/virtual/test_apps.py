@@ -298,6 +298,19 @@ def test_a_program_that_cannot_start_does_not_stop_the_node(source, says):
         running.commits(1, 2, 34)
 
 
+def test_an_app_that_fills_nvs_and_crashes_the_board_is_left_out():
+    source = """
+import esp32, machine
+try:
+    for number in range(1000):
+        esp32.NVS("log").set_i32(str(number), number)
+except OSError:
+    machine.reset()
+"""
+    with VirtualCluster("full-nvs", nodes=1, app=source) as running:
+        running.boards.wait_for("node1", "app.py is left out until the next start", 15)
+
+
 def test_a_program_that_blocks_for_a_moment_gets_a_warning():
     source = """
 import asyncio, time
