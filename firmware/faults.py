@@ -9,6 +9,7 @@ Data of a FAULT (raft.wire): amount u16, duration u16 in seconds, then ids of bo
 
 from struct import pack, unpack_from
 
+from raftnow.firmware import admin
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 from raftnow.raft.wire import HEADER_SIZE
@@ -67,7 +68,7 @@ class Faults:
         """Begin the fault that the FAULT `message` asks for. Returns the outcome for the PC (of
         raft.message)."""
         if len(message.data) < _HEAD:
-            return codes.BAD_ORDER
+            return admin.BAD_ORDER
         amount, lasts_s = unpack_from("<HH", message.data)
         until_ms = self._clock_ms() + 1000 * min(lasts_s, LASTS_MAX_S)
         what = message.order
@@ -91,7 +92,7 @@ class Faults:
         elif what == TIME_OUT:
             raft.stand_in(amount)
         else:
-            return codes.BAD_ORDER
+            return admin.BAD_ORDER
         return codes.ACCEPTED
 
     def _reboot(self):

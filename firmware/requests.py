@@ -1,5 +1,6 @@
 """Answers the requests of PCs: polls for the board's state, orders, and faults to inject."""
 
+from raftnow.firmware import admin
 from raftnow.firmware.health import counts
 from raftnow.firmware.radio.neighbours import Neighbours
 from raftnow.raft import membership
@@ -8,11 +9,11 @@ from raftnow.raft.core import Busy, NotLeader
 from raftnow.raft.wire import FREE_IN_STATUS
 
 _CHANGES = {
-    codes.ORDER_REMOVE: codes.REMOVED,
-    codes.ORDER_PROMOTE: codes.VOTER,
-    codes.ORDER_DEMOTE: codes.LEARNER,
+    admin.ORDER_REMOVE: codes.REMOVED,
+    admin.ORDER_PROMOTE: codes.VOTER,
+    admin.ORDER_DEMOTE: codes.LEARNER,
 }
-_ORDERS = range(codes.ORDER_REMOVE, codes.ORDER_SERVES + 1)  # to the leader
+_ORDERS = range(admin.ORDER_REMOVE, admin.ORDER_SERVES + 1)  # to the leader
 
 
 class Requests:
@@ -49,29 +50,29 @@ class Requests:
         """Only the leader can change the cluster."""
         driver = self._driver
         if message.type == codes.FAULT:
-            return codes.NO_FAULTS if driver.faults is None else driver.faults.obey(driver, message)
-        if message.order == codes.ORDER_TRANSFER:
+            return admin.NO_FAULTS if driver.faults is None else driver.faults.obey(driver, message)
+        if message.order == admin.ORDER_TRANSFER:
             try:
                 driver.raft.transfer(message.member)
             except NotLeader:
                 return codes.NO_LEADER
             except ValueError:
-                return codes.NOT_A_VOTER
-        elif message.order == codes.ORDER_RESTART:
+                return admin.NOT_A_VOTER
+        elif message.order == admin.ORDER_RESTART:
             driver.programs.restart(message.member)
         elif message.order not in _ORDERS:
-            return codes.BAD_ORDER
+            return admin.BAD_ORDER
         elif driver.raft.role != codes.LEADER:
             return codes.NO_LEADER
         else:
             try:
                 if message.order in _CHANGES:
                     membership.order(driver.raft, message.member, _CHANGES[message.order])
-                elif message.order in (codes.ORDER_RUN, codes.ORDER_PATCH):
+                elif message.order in (admin.ORDER_RUN, admin.ORDER_PATCH):
                     driver.programs.order(message.order, message.member)
-                elif message.order == codes.ORDER_FAILS:
+                elif message.order == admin.ORDER_FAILS:
                     driver.programs.note_failure(message.sender, message.member)
-                elif message.order == codes.ORDER_SERVES:
+                elif message.order == admin.ORDER_SERVES:
                     if driver.gateway is not None:
                         driver.gateway.hear(message.src, message.member)
                 elif message.src < codes.FIRST_PC:
@@ -79,16 +80,16 @@ class Requests:
                 else:
                     driver.channels.order(message.member)
             except (membership.NotNow, Busy):
-                return codes.NOT_NOW
+                return admin.NOT_NOW
             except ValueError:
-                return codes.BAD_CHANGE
+                return admin.BAD_CHANGE
         return codes.ACCEPTED
 
     def on_poll(self, message, now_ms):
         """Answer a POLL at once, or as soon as the state machine is new enough for its level."""
         driver = self._driver
         dst, request, offset, part = message.src, message.request, message.offset, message.part
-        if part == codes.PIECES:
+        if part == admin.PIECES:
             driver.programs.deployment().on_poll(message)
             return
         if message.level == codes.STALE:
@@ -107,19 +108,19 @@ class Requests:
     def _send_status(self, dst, request, part, offset, now_ms):
         driver = self._driver
         raft = driver.raft
-        if part == codes.MEMBERS:
+        if part == admin.MEMBERS:
             image = raft.configuration.encode()
-        elif part == codes.WEAR:
+        elif part == admin.WEAR:
             image = counts.encode_wear(driver.journal.store, (now_ms - driver.started_ms) // 1000)
-        elif part == codes.COUNTS:
+        elif part == admin.COUNTS:
             image = counts.encode(driver.codec.drops, driver.refused, driver.radio.counts())
-        elif part == codes.NEIGHBOURS:
+        elif part == admin.NEIGHBOURS:
             image = self.listen().encode()
-        elif part == codes.PROGRAM:
+        elif part == admin.PROGRAM:
             image = driver.programs.status(now_ms)
-        elif part == codes.HOME:
+        elif part == admin.HOME:
             image = b"" if driver.gateway is None else driver.gateway.told()
-        elif part == codes.FIRMWARE:
+        elif part == admin.FIRMWARE:
             from raftnow.firmware.programs import patches
 
             image = patches.status()

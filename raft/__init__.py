@@ -1,5 +1,35 @@
-"""The Raft core of raftnow: protocol only.
+"""The Raft core of raftnow: the protocol and the key-value store, without any I/O.
 
 Clock, radio, flash and random numbers come in from outside. So the same files run on an ESP32, on
-virtual boards, in the simulator and in the tests.
+virtual boards, in the simulator and in the tests. `raft.core` says what a driver has to do, and
+`raft.interfaces` what it has to provide. Here, three nodes elect a leader and replicate one write:
+
+>>> from random import Random
+>>> from raftnow.raft import auth, core, database, membership, message, settings, wire
+>>> voters = membership.Configuration([(me, 1, message.VOTER, 0) for me in (1, 2, 3)])
+>>> nodes = {}
+>>> for me in (1, 2, 3):
+...     store, rng = database.Database(), Random(me)
+...     node = core.Raft(me, 1, voters, store, settings.Settings(), rng.randrange)
+...     node.start(now_ms=0)
+...     nodes[node] = wire.Codec(1, auth.KeyRing(b"the cluster's secret"), me, 1)
+>>> def broadcast(sender, outgoing):
+...     frame, incoming = bytearray(wire.FRAME_MAX), message.Message()
+...     length = nodes[sender].encode(outgoing, frame)
+...     if outgoing.type == message.APPEND:
+...         sender.append_left(outgoing.seq)
+...     for receiver, codec in nodes.items():
+...         if receiver is not sender and codec.decode(frame, length, incoming) is None:
+...             receiver.step(incoming, now_ms)
+>>> for now_ms in range(1000):
+...     for node in nodes:
+...         node.tick(now_ms)
+...         if now_ms == 500 and node.role == message.LEADER:
+...             index = node.propose(database.set_command("lamp", 1))
+...         if node.to_save() is not None:
+...             node.saved()  # a real driver first writes to its Storage
+...         node.send(lambda outgoing: broadcast(node, outgoing))
+...         node.apply(lambda index, entry, result: None)
+>>> [node.machine.get("lamp") for node in nodes]
+[1, 1, 1]
 """

@@ -17,6 +17,13 @@ committed.
 from raftnow.raft.membership import MEMBERS_MAX
 from raftnow.raft.message import ACK, FOLLOWER, NOBODY, PROMISED, SUCCESS, VOTE, VOTER, const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+    from raftnow.raft.replication import Follower
+    from raftnow.raft.state import State
+
 _BEATS = const(4)  # heartbeats from one ack of an idle voter to its next
 _FRESH_BEATS = const(3)  # heartbeats within which a majority should answer: as long as a lease
 _GUARD_SLOTS = const(6)  # until the last ack that was asked for is heard and handled
@@ -27,21 +34,24 @@ _NOT_ASKED = const(2)  # order of answers: voters (0), learners (1), boards that
 
 
 class Turns:
-    """Whose turn it is to answer the leader."""
+    """Whose turn it is to answer the leader.
 
-    def __init__(self):
+    Invariant, on a leader: `members` holds the same objects as `raft.followers`.
+    """
+
+    def __init__(self) -> None:
         self.beat = 0
         self.beat_at_ms = 0
         self.next_place = 0
-        self.members = []  # (place in the configuration, Follower) of each board that can be asked
+        self.members: list[tuple[int, Follower]] = []  # each with its place in the configuration
         self.everybody = 0  # bits of all their places
         self.confirm_seq = 0  # a majority is to answer an AppendEntries newer than this one
 
-    def begin(self, raft):
+    def begin(self, raft: "State") -> None:
         """We lead from now on. No AppendEntries of this term has left yet."""
         self.confirm_seq = raft.append_seq
 
-    def note_members(self, raft):
+    def note_members(self, raft: "State") -> None:
         """The leader has other followers, or a new configuration."""
         self.everybody = 0
         self.members = []
@@ -51,7 +61,7 @@ class Turns:
                 self.members.append((place, raft.followers[who]))
 
 
-def want_confirmation(raft):
+def want_confirmation(raft: "Raft") -> None:
     """A read waits for proof that we still lead: the next AppendEntries asks a majority. It leaves
     at once, or `slot_ms` after the one before, so that several reads share it."""
     raft.turns.confirm_seq = max(raft.turns.confirm_seq, raft.append_seq)
@@ -60,12 +70,12 @@ def want_confirmation(raft):
         raft.send_in(max(0, min(due_ms, raft.heartbeat_at_ms) - raft.now_ms))
 
 
-def is_confirmed(raft, seq):
+def is_confirmed(raft: "Raft", seq: int) -> bool:
     """True if a majority of the voters has answered AppendEntries newer than `seq`."""
     return majority_has(raft, "heard_seq", seq)
 
 
-def majority_follows(raft):
+def majority_follows(raft: "Raft") -> bool:
     """True if a majority of the voters lacks nothing that was broadcast."""
     behind = 0
     for who in raft.configuration.voters:
@@ -73,7 +83,7 @@ def majority_follows(raft):
     return len(raft.configuration.voters) - behind >= raft.configuration.majority
 
 
-def majority_has(raft, what, above):
+def majority_has(raft: "Raft", what: str, above: int) -> bool:
     """True if a majority of the voters, leader included, have `what` (of their Follower) above."""
     found = 0
     for who in raft.configuration.voters:
@@ -82,7 +92,7 @@ def majority_has(raft, what, above):
     return found >= raft.configuration.majority
 
 
-def whom_to_ask(raft, last_index, is_new):
+def whom_to_ask(raft: "Raft", last_index: int, is_new: bool) -> int:
     """Bits, by place in the configuration, for an AppendEntries up to `last_index`; `is_new`: with
     entries that were not sent before."""
     turns = raft.turns
@@ -110,12 +120,12 @@ def whom_to_ask(raft, last_index, is_new):
     return asked
 
 
-def _is_lost(raft, follower):
+def _is_lost(raft: "Raft", follower: "Follower") -> bool:
     """True if the frame that asked for its ack, or the ack itself, seems to be lost."""
     return follower.owes and raft.now_ms - follower.asked_ms >= raft.settings.heartbeat_ms // 2
 
 
-def _fill_up(raft, asked):
+def _fill_up(raft: "Raft", asked: int) -> int:
     """Add voters to `asked`, in turn, until they are a majority with the leader. Add all voters if
     too few have answered when they were last asked."""
     turns = raft.turns
@@ -146,14 +156,25 @@ def _fill_up(raft, asked):
 
 
 class Heard:
-    """What a follower has heard in this term, and the ack that it owes."""
+    """What a follower has heard in this term, and the ack that it owes.
 
-    def __init__(self):
-        self.acks = {}  # identity -> up to here its log is on flash, and equal to the leader's
+    Invariants:
+
+    - All but `last_leader` belongs to the current term.
+    - `agreed_index <= log.last_index`. It falls only when the log is truncated or replaced.
+    - The values in `acks` are lower bounds, so they may be forgotten. They may exceed
+      `log.last_index`.
+    - Each node in `answered` has acked the frame (`epoch`, `seq`), up to `agreed_index` at least,
+      and has granted the lease.
+    """
+
+    def __init__(self) -> None:
+        # Identity -> up to here its log is on flash, and equal to the leader's.
+        self.acks: dict[int, int] = {}
         self.leader = self.last_leader = NOBODY  # identities, of this term and of an earlier one
         self.forget()
 
-    def forget(self):
+    def forget(self) -> None:
         """Another term begins: forget all that was heard before."""
         self.acks.clear()
         self.last_leader = self.leader or self.last_leader
@@ -166,22 +187,23 @@ class Heard:
         self.answered = 0  # bits of the boards that have also answered it
         self.drop_ack()
 
-    def differ_from(self, index):
+    def differ_from(self, index: int) -> None:
         """Our log has changed from `index` on."""
         self.agreed_index = min(self.agreed_index, index - 1)
 
-    def drop_ack(self):
+    def drop_ack(self) -> None:
         """We owe no answer."""
-        self.due_ms = None  # when our answer leaves; None: none is planned
-        self.wait_ms = None  # how long after our write it leaves; None: that has begun already
+        self.due_ms: int | None = None  # when our answer leaves; None: none is planned
+        self.wait_ms: int | None = None  # its delay after our write; None: that has begun already
         self.is_asked = False
         self.owed_index = 0  # unasked, we answer only if the leader may not know this is committed
-        self.gap_index = None  # the answer says "I lack entries behind this one"; None: it agrees
+        self.gap_index: int | None = None  # we lack entries after this one; None: the logs agree
         self.gap_term = 0
-        self.vote = None  # the answer is a vote: (id, incarnation, flags) of the request
+        # If the answer is a vote: the candidate's id and incarnation, and the flags to send.
+        self.vote: tuple[int, int, int] | None = None
 
 
-def note_append(raft, message):
+def note_append(raft: "Raft", message: "Message") -> None:
     """An AppendEntries of this term's leader has come: our next ack names it."""
     heard = raft.heard
     if message.sender == heard.leader and message.epoch == heard.epoch and message.seq < heard.seq:
@@ -193,7 +215,7 @@ def note_append(raft, message):
     heard.answered = 0
 
 
-def agree(raft, message, index, is_new):
+def agree(raft: "Raft", message: "Message", index: int, is_new: bool) -> None:
     """Our log is equal to the leader's up to `index`; `is_new`: this frame brought some of it."""
     heard = raft.heard
     if index > heard.agreed_index:
@@ -215,7 +237,7 @@ def agree(raft, message, index, is_new):
         _answer_in_turn(raft, message, False)
 
 
-def report_gap(raft, message, index, term):
+def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
     """We lack the entry before those in `message`; the logs may agree up to `index` of `term`."""
     heard = raft.heard
     if heard.gap_index is None or index < heard.gap_index:
@@ -225,7 +247,7 @@ def report_gap(raft, message, index, term):
     _answer_in_turn(raft, message, True)
 
 
-def _is_asked(raft, message):
+def _is_asked(raft: "Raft", message: "Message") -> bool:
     place = raft.configuration.place(raft.identity)
     if place is None:
         # We are not in the configuration that we know: answer now and then, so that the leader
@@ -234,7 +256,7 @@ def _is_asked(raft, message):
     return message.asked >> place & 1 > 0
 
 
-def _answer_in_turn(raft, message, is_asked):
+def _answer_in_turn(raft: "Raft", message: "Message", is_asked: bool) -> None:
     """Answer one after the other, voters first; with each frame, another board begins. A board that
     was not asked waits until all others have answered."""
     heard = raft.heard
@@ -242,7 +264,8 @@ def _answer_in_turn(raft, message, is_asked):
     count = len(members)
     turns = []
     for at in range(count):
-        rank = members[at][2] != VOTER if message.asked >> at & 1 else _NOT_ASKED
+        _, _, role, _ = members[at]
+        rank = role != VOTER if message.asked >> at & 1 else _NOT_ASKED
         turns.append(rank * count + (at - message.count) % count)
     place = raft.configuration.place(raft.identity)
     mine = _NOT_ASKED * count if place is None else turns[place]
@@ -258,7 +281,7 @@ def _answer_in_turn(raft, message, is_asked):
         answer_if_due(raft)
 
 
-def answer_if_due(raft):
+def answer_if_due(raft: "Raft") -> None:
     """Send the ack that we owe, if it is time and the leader needs it."""
     heard = raft.heard
     if heard.wait_ms is not None and not (heard.wait_ms and raft.unsaved):
@@ -268,9 +291,10 @@ def answer_if_due(raft):
     if heard.due_ms is None or raft.now_ms < heard.due_ms:
         return
     if heard.vote is not None:
-        answer = raft.outbox.add(VOTE, heard.vote[0], raft.term)
-        answer.dst_incarnation = heard.vote[1]
-        answer.flags = heard.vote[2]
+        candidate, incarnation, flags = heard.vote
+        answer = raft.outbox.add(VOTE, candidate, raft.term)
+        answer.dst_incarnation = incarnation
+        answer.flags = flags
         heard.drop_ack()
         return
     if not heard.is_asked and _leader_knows(raft, heard.owed_index):
@@ -297,7 +321,7 @@ def answer_if_due(raft):
     heard.drop_ack()
 
 
-def vote_in_turn(raft, request, flags):
+def vote_in_turn(raft: "Raft", request: "Message", flags: int) -> None:
     """Answer a request for votes, one voter after the other, as votes sent together would collide.
     The lost leader is left out. Whoever hears the next leader first does not vote any more."""
     heard = raft.heard
@@ -313,14 +337,14 @@ def vote_in_turn(raft, request, flags):
     heard.wait_ms = turn * raft.settings.slot_ms
 
 
-def _leader_knows(raft, index):
+def _leader_knows(raft: "Raft", index: int) -> bool:
     """True if the leader knows that `index` is committed, or can tell by the others' acks."""
     heard = raft.heard
     count = sum([heard.acks.get(who, 0) >= index for who in raft.configuration.voters])
     return heard.leader_commit >= index or count >= raft.configuration.majority
 
 
-def on_ack(raft, message):
+def on_ack(raft: "Raft", message: "Message") -> None:
     """Another board acknowledges entries to this term's leader: count that, too."""
     if message.term != raft.term or not message.flags & SUCCESS:
         return
@@ -332,10 +356,12 @@ def on_ack(raft, message):
     if message.heard_seq == heard.seq and message.flags & PROMISED:
         # The leader reads the bits by its own configuration.
         if message.index >= heard.agreed_index >= raft.configuration_index:
-            heard.answered |= 1 << raft.configuration.place(message.sender)
+            place = raft.configuration.place(message.sender)
+            assert place is not None  # `Raft.step` passes on only the answers of members
+            heard.answered |= 1 << place
 
 
-def advance_commit(raft):
+def advance_commit(raft: "Raft") -> None:
     """Commit what a majority of the voters has on flash, as far as our log is equal to the
     leader's; the proof is in docs/protocol.md, acks in turn, and overheard.
 

@@ -21,6 +21,10 @@ try:
 except ImportError:  # CPython
     from raftnow._cryptolib import aes
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Buffer
+
 _HASH_BLOCK = const(64)
 _BLOCK = const(16)
 _ECB = const(1)
@@ -30,13 +34,13 @@ _FRAME_MAX = const(250)
 _DISCOVERY = const(16)  # added to the number of a key: the seal for Discover and Announce
 
 
-def title(name, generation):
+def title(name: str, generation: int) -> str:
     """The name of a cluster on the air. `raftnow cluster recover` begins the next generation of a
     cluster, which has another name: boards of the one before do not belong to it."""
     return name if generation == 1 else "%s#%d" % (name, generation)
 
 
-def cluster_hash(name):
+def cluster_hash(name: str) -> int:
     """16 bits of SHA-256 over a cluster's title: with them, boards ignore frames of other clusters
     without any decryption."""
     digest = sha256(name.encode()).digest()
@@ -46,7 +50,7 @@ def cluster_hash(name):
 class Authenticator:
     """HMAC-SHA256 with `key`, of at most 64 bytes."""
 
-    def __init__(self, key):
+    def __init__(self, key: bytes) -> None:
         self._inner = bytearray(_HASH_BLOCK)
         self._outer = bytearray(_HASH_BLOCK)
         for i in range(_HASH_BLOCK):
@@ -54,7 +58,7 @@ class Authenticator:
             self._inner[i] = byte ^ 0x36
             self._outer[i] = byte ^ 0x5C
 
-    def digest(self, data):
+    def digest(self, data: "Buffer") -> bytes:
         """The HMAC of `data`, 32 bytes."""
         inner = sha256(self._inner)
         inner.update(data)
@@ -62,11 +66,11 @@ class Authenticator:
         outer.update(inner.digest())
         return outer.digest()
 
-    def sign(self, view, end):
+    def sign(self, view: memoryview, end: int) -> None:
         """Write the tag of view[:end], 8 bytes, behind it."""
         view[end : end + _TAG_SIZE] = self.digest(view[:end])[:_TAG_SIZE]
 
-    def has_signed(self, view, end):
+    def has_signed(self, view: memoryview, end: int) -> bool:
         """True if view[:end] has its tag behind it. That takes as long for a wrong one."""
         tag = self.digest(view[:end])
         wrong = 0
@@ -75,7 +79,7 @@ class Authenticator:
         return wrong == 0
 
 
-def derive(key, use):
+def derive(key: bytes, use: bytes) -> bytes:
     """A key of 32 bytes for one `use` (bytes) of `key`. It does not reveal `key`, or other uses."""
     return Authenticator(key).digest(use)
 
@@ -83,14 +87,14 @@ def derive(key, use):
 class _Seal:
     """Encrypts and signs frames with one key."""
 
-    def __init__(self, key):
+    def __init__(self, key: bytes) -> None:
         secret = derive(key, b"secrecy")
         self._first = aes(secret[:_BLOCK], _ECB)
         self._chain_key = secret[_BLOCK:]
         self.authenticator = Authenticator(derive(key, b"tag"))
         self._mix = bytearray(_BLOCK)
 
-    def encrypt(self, view, end):
+    def encrypt(self, view: memoryview, end: int) -> None:
         """Encrypt view[16:end] in place."""
         whole = end - end % _BLOCK
         if whole > _BLOCK:
@@ -98,7 +102,7 @@ class _Seal:
             self._chain(view).encrypt(body, body)
         self._mix_rest(view, view, whole, end)
 
-    def decrypt(self, view, clear, end):
+    def decrypt(self, view: memoryview, clear: memoryview, end: int) -> None:
         """Decrypt `clear`, which is a copy of view[:end], in place."""
         whole = end - end % _BLOCK
         if whole > _BLOCK:
@@ -106,11 +110,11 @@ class _Seal:
             self._chain(view).decrypt(body, body)
         self._mix_rest(view, clear, whole, end)
 
-    def _chain(self, view):
+    def _chain(self, view: memoryview) -> aes:
         self._first.encrypt(view[:_BLOCK], self._mix)
         return aes(self._chain_key, _CBC, self._mix)
 
-    def _mix_rest(self, encrypted, view, whole, end):
+    def _mix_rest(self, encrypted: memoryview, view: memoryview, whole: int, end: int) -> None:
         if whole == end:
             return
         mix = self._mix
@@ -128,7 +132,7 @@ class KeyRing:
     collector has only that one (`only_discovery`).
     """
 
-    def __init__(self, key, key_number=0, only_discovery=False):
+    def __init__(self, key: bytes, key_number: int = 0, only_discovery: bool = False) -> None:
         self.key_number = key_number
         self._only_discovery = only_discovery
         self._keys = {}
@@ -137,7 +141,7 @@ class KeyRing:
         self._clear_view = memoryview(self._clear)
         self.add(key_number, key)
 
-    def add(self, key_number, key):
+    def add(self, key_number: int, key: bytes) -> None:
         """Also read frames of key `key_number`. `key`: 16 to 64 bytes, else ValueError."""
         if not 16 <= len(key) <= _HASH_BLOCK:
             raise ValueError("a cluster key has 16 to 64 bytes, this one has %d" % len(key))
@@ -145,14 +149,14 @@ class KeyRing:
         self._seals.pop(key_number, None)
         self._seals.pop(key_number + _DISCOVERY, None)
 
-    def has(self, key_number):
+    def has(self, key_number: int) -> bool:
         return key_number in self._keys
 
-    def discovery_key(self, key_number):
+    def discovery_key(self, key_number: int) -> bytes:
         """The key of 32 bytes that a collector gets."""
         return derive(self._keys[key_number], b"discovery")
 
-    def _seal_for(self, kind, key_number):
+    def _seal_for(self, kind: int, key_number: int) -> _Seal:
         """The _Seal of a type of frame, made when it is first needed."""
         is_discovery = kind == DISCOVER or kind == ANNOUNCE  # a tuple would be made each time
         place = key_number + _DISCOVERY if is_discovery else key_number
@@ -162,14 +166,14 @@ class KeyRing:
             self._seals[place] = _Seal(key)
         return self._seals[place]
 
-    def seal(self, buf, end):
+    def seal(self, buf: bytearray | memoryview, end: int) -> None:
         """Encrypt the frame buf[:end], and write its tag to buf[end:end + 8]."""
         view = memoryview(buf)
         seal = self._seal_for(buf[1], self.key_number)
         seal.encrypt(view, end)
         seal.authenticator.sign(view, end)
 
-    def open(self, frame, end, key_number):
+    def open(self, frame: "Buffer", end: int, key_number: int) -> bytearray | None:
         """frame[:end], decrypted, in a buffer that the next call uses again; None if its tag is
         wrong."""
         view = memoryview(frame)

@@ -11,8 +11,13 @@ being counted.
 from raftnow.raft.message import ACK, CANDIDATE, CATCH_UP, LEADER, NOBODY, SNAPSHOT
 from raftnow.raft.replication import fill, take_over
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
 
-def help_candidate(raft, dst, last_index, last_term):
+
+def help_candidate(raft: "Raft", dst: int, last_index: int, last_term: int) -> None:
     """Send candidate `dst` entries that it lacks. Its log is shorter than ours, and may be equal up
     to `last_index` of `last_term`. Only after a long time without a leader: ordinary elections have
     failed then."""
@@ -29,7 +34,7 @@ def help_candidate(raft, dst, last_index, last_term):
     fill(raft, message, agreed, raft.log.last_index)
 
 
-def on_catch_up(raft, message):
+def on_catch_up(raft: "Raft", message: "Message") -> None:
     """Take over what a more up-to-date log holds beyond ours."""
     log = raft.log
     if message.dst != raft.me or message.term != raft.term or raft.leader != NOBODY:
@@ -49,15 +54,16 @@ def on_catch_up(raft, message):
         take_over(raft, message.prev_index, message.entries)
         return
     agreed = log.last_index_not_above(message.prev_index, message.prev_term)
-    if agreed >= log.base_index:
+    agreed_term = log.term_at(agreed)
+    if agreed_term is not None:  # else it is in our snapshot
         answer = raft.outbox.add(ACK, message.src, raft.term)
         # It names no AppendEntries. Should that board lead later, this must not count as an ack.
         answer.heard_epoch = answer.heard_seq = answer.flags = answer.overheard = 0
         answer.index = agreed
-        answer.entry_term = log.term_at(agreed)
+        answer.entry_term = agreed_term
 
 
-def is_impossible(raft, message):
+def is_impossible(raft: "Raft", message: "Message") -> bool:
     """True if an AppendEntries or InstallSnapshot of our term cannot come from its leader: we lead
     this term ourselves, or the sender lacks an entry that is committed here (§5.4)."""
     if raft.role == LEADER:
@@ -68,25 +74,27 @@ def is_impossible(raft, message):
     return _contradicts(raft, message)
 
 
-def _contradicts(raft, message):
+def _contradicts(raft: "Raft", message: "Message") -> bool:
     """True if the sender's log lacks an entry that is committed here, or has terms in a wrong
     order."""
     index = message.prev_index
     term = message.prev_term
     if _differs(raft, index, term):
         return True
-    for entry in message.entries:
+    for entry_term, _, _ in message.entries:
         index += 1
-        if entry[0] < term or _differs(raft, index, entry[0]):
+        if entry_term < term or _differs(raft, index, entry_term):
             return True
-        term = entry[0]
+        term = entry_term
     return term > message.term
 
 
-def _differs(raft, index, term):
+def _differs(raft: "Raft", index: int, term: int) -> bool:
     """True if no log with an entry of `term` at `index` can hold all that is committed here; terms
     never fall in a log."""
     log = raft.log
     if index > raft.commit_index:
-        return term < log.term_at(raft.commit_index)
+        committed_term = log.term_at(raft.commit_index)
+        assert committed_term is not None
+        return term < committed_term
     return index >= log.base_index and term != log.term_at(index)

@@ -29,6 +29,10 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.wire import COMMAND_MAX
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Key, Value
+
 SET = const(1)
 ADD = const(2)
 CAS = const(3)
@@ -45,7 +49,7 @@ _FIRST_PLACES = const(5)
 _DIGEST_MAX = const(0x3FFFFFFF)
 
 
-def set_command(place, value):
+def set_command(place: "Key", value: "Value") -> bytes:
     """The bytes of 'set `place` to `value`'.
 
     `place`: an int of 0..65535, or a name: 1 to 32 bytes in utf-8, not only digits. `value`: an int
@@ -57,19 +61,19 @@ def set_command(place, value):
     return _command(SET, place, value)
 
 
-def delete_command(place):
+def delete_command(place: "Key") -> bytes:
     """The bytes of 'delete `place`'. That is no error if nothing is there."""
     return _command(SET, place, None)
 
 
-def add_command(place, delta):
+def add_command(place: "Key", delta: int) -> bytes:
     """The bytes of 'add the int `delta` to `place`'. An empty place counts as 0."""
     if type(delta) is not int:
         raise ValueError("only a whole number can be added, not %r" % (delta,))
     return _command(ADD, place, delta)
 
 
-def cas_command(place, expected, value):
+def cas_command(place: "Key", expected: "Value | None", value: "Value | None") -> bytes:
     """The bytes of 'set `place` to `value` if it holds `expected`' (compare and set).
 
     None stands for an empty place: as `value`, it deletes. Two long values may not fit into one
@@ -78,7 +82,7 @@ def cas_command(place, expected, value):
     return _command(CAS, place, expected, value)
 
 
-def _command(op, place, *values):
+def _command(op: int, place: "Key", *values: "Value | None") -> bytes:
     check_place(place)
     command = bytes([op]) + _packed(place) + b"".join([_packed(value) for value in values])
     if parse(command) is None:
@@ -89,7 +93,7 @@ def _command(op, place, *values):
     return command
 
 
-def check_place(place):
+def check_place(place: object) -> None:
     """Raises ValueError, with a sentence for the user, if `place` is no valid number or name."""
     if isinstance(place, str):
         size = len(place.encode())
@@ -102,7 +106,7 @@ def check_place(place):
     raise ValueError(text % (NAME_MAX, place))
 
 
-def _packed(value):
+def _packed(value: "Value | None") -> bytes:
     """The bytes of a place or a value. Raises ValueError."""
     if isinstance(value, str):
         data = value.encode()
@@ -120,7 +124,7 @@ def _packed(value):
     return pack("<Bi", _INTEGER, value)
 
 
-def _read(data, at):
+def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
     """(place or value that begins at `at`, where it ends). Raises ValueError if it is malformed."""
     if at < len(data):
         head = data[at]
@@ -142,12 +146,12 @@ def _read(data, at):
     raise ValueError("neither a text nor an integer")
 
 
-def _is_for_all(text):
+def _is_for_all(text: str) -> bool:
     """False for text that only MicroPython accepts: overlong forms, and surrogates."""
     return all([chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text])
 
 
-def parse(command) -> tuple | None:
+def parse(command: bytes) -> tuple | None:
     """(op, place, expected value, value, where the place ends); None if `command` is malformed.
     Only a cas has an expected value."""
     try:
@@ -173,7 +177,7 @@ class Database:
     place is empty now.
     """
 
-    def __init__(self, bytes_max=BYTES_MAX):
+    def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self.bytes_max = bytes_max
         self.changed = None
         self.values = {}
@@ -182,25 +186,25 @@ class Database:
         for place in range(_FIRST_PLACES):
             self._put(_packed(place), place, None, 0)
 
-    def get(self, place):
+    def get(self, place: "Key") -> "Value | None":
         """The int or text at `place`, None if it is empty. Raises ValueError if there can be no
         such place."""
         check_place(place)
         return self.values.get(place)
 
-    def places(self):
+    def places(self) -> "list[Key]":
         """All places in ascending order, numbers first."""
-        numbers = sorted([place for place in self.values if type(place) is int])
+        numbers: list[Key] = sorted([place for place in self.values if type(place) is int])
         return numbers + sorted([place for place in self.values if type(place) is not int])
 
-    def check(self, command):
+    def check(self, command: bytes) -> int:
         """COMMITTED if `command` (bytes) is well formed, else BAD_COMMAND.
 
         Only `apply` can tell whether there is room, and whether values match.
         """
         return BAD_COMMAND if parse(command) is None else COMMITTED
 
-    def apply(self, command):
+    def apply(self, command: bytes) -> int:
         """Apply one committed command; return COMMITTED or the reason why it changed nothing."""
         parts = parse(command)
         if parts is None:
@@ -217,7 +221,9 @@ class Database:
                 return OVERFLOW
         return self._put(command[1:end], place, present, value)
 
-    def _put(self, head, place, present, value):
+    def _put(
+        self, head: bytes, place: "Key", present: "Value | None", value: "Value | None"
+    ) -> int:
         if value == present:
             return COMMITTED
         before = b"" if present is None else head + _packed(present)
@@ -236,7 +242,7 @@ class Database:
             self.changed(place, value)
         return COMMITTED
 
-    def snapshot(self):
+    def snapshot(self) -> bytes:
         """The whole state as bytes. Equal states give equal bytes."""
         pieces = []
         for place in self.places():
@@ -244,7 +250,7 @@ class Database:
             pieces.append(_packed(self.values[place]))
         return b"".join(pieces)
 
-    def restore(self, image):
+    def restore(self, image: bytes) -> None:
         """Take over a snapshot (bytes).
 
         Raises ValueError, and changes nothing, if it is damaged or too large.
@@ -273,6 +279,6 @@ class Database:
                 if self.values.get(place) != before.get(place):
                     self.changed(place, self.values.get(place))
 
-    def digest(self):
+    def digest(self) -> int:
         """30 bits over the whole state: equal boards have equal ones."""
         return self._digest

@@ -11,32 +11,36 @@ from struct import pack_into, unpack_from
 from raftnow.raft.membership import is_configuration
 from raftnow.raft.message import CONFIGURATION, COUNTER_LIMIT, SHARED, const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Buffer, Entry
+
 _OTHER_TERM = const(0x80)
 _HEAD = const(2)
 
 
-def size_of(entry, term):
+def size_of(entry: "Entry", term: int) -> int:
     """Bytes that `entry` takes in a frame, after one of `term`."""
-    size = _HEAD + len(entry[2])
-    return size if entry[0] == term else size + 4
+    entry_term, _, data = entry
+    size = _HEAD + len(data)
+    return size if entry_term == term else size + 4
 
 
-def write(entries, term, buf, at, end):
+def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: int, end: int) -> int:
     """Write `entries` into `buf` from `at` on, in a frame of `term`; return where they end, -1 if
     they do not fit before `end`."""
-    for entry in entries:
-        data = entry[2]
+    for entry_term, kind, data in entries:
         size = len(data)
         start = at + _HEAD
-        is_other = entry[0] != term
+        is_other = entry_term != term
         if is_other:
             start += 4
         if start + size > end:
             return -1
-        buf[at] = entry[1]
+        buf[at] = kind
         buf[at + 1] = size
         if is_other:
-            term = entry[0]
+            term = entry_term
             buf[at] |= _OTHER_TERM
             pack_into("<I", buf, at + _HEAD, term)
         at = start + size
@@ -44,7 +48,7 @@ def write(entries, term, buf, at, end):
     return at
 
 
-def read(frame, at, end, term, entries):
+def read(frame: "Buffer", at: int, end: int, term: int, entries: "list[Entry]") -> str | None:
     """Read the entries in `frame` from `at` to `end` into the list `entries`; return None, or why
     the frame is dropped: "body", or "field" for a number beyond 30 bits."""
     entries.clear()

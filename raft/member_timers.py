@@ -12,6 +12,12 @@ from struct import pack, unpack_from
 
 from raftnow.raft.message import COUNTER_LIMIT, EVERYONE, MEMBER_TIMERS, const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+    from raftnow.raft.state import State
+
 _SILENT = const(0)
 _CAUGHT_UP = const(1)
 _RECORD_SIZE = const(9)
@@ -21,13 +27,13 @@ _REPORTS_MISSED_MAX = const(8)
 class Report:
     """The last report that this node has sent or received."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.data = b""
         self.at_ms = 0  # when it was sent or received
         self.due_ms = 0  # leader: when to send the next one
 
 
-def silence_ms(raft, who):
+def silence_ms(raft: "Raft", who: int) -> int:
     """Leader: for how long follower `who` (identity) has answered neither us nor, if it has never
     answered us, the leaders before us."""
     follower = raft.followers[who]
@@ -35,13 +41,13 @@ def silence_ms(raft, who):
     return raft.now_ms - follower.heard_ms + inherited_ms
 
 
-def is_silent_for(raft, who, duration_ms):
+def is_silent_for(raft: "Raft", who: int, duration_ms: int) -> bool:
     """Leader: True if follower `who` (identity) has been silent for `duration_ms`, and has had the
     time to answer us: perhaps only the previous leader could not reach it."""
     return not raft.heard_recently(who) and silence_ms(raft, who) >= duration_ms
 
 
-def report_if_due(raft):
+def report_if_due(raft: "Raft") -> None:
     """Leader: broadcast the running timers, once every `quorum_ms`."""
     report = raft.timer_report
     if raft.now_ms < report.due_ms:
@@ -60,18 +66,18 @@ def report_if_due(raft):
         raft.outbox.add(MEMBER_TIMERS, EVERYONE, raft.term).data = report.data
 
 
-def _record(who, kind, elapsed_ms):
+def _record(who: int, kind: int, elapsed_ms: int) -> bytes:
     return pack("<IBI", who, kind, min(elapsed_ms, COUNTER_LIMIT - 1))
 
 
-def on_report(raft, message):
+def on_report(raft: "Raft", message: "Message") -> None:
     """Keep the report of this term's leader, in case we are the next one."""
     if message.term == raft.term and message.src == raft.leader:
         raft.timer_report.data = message.data
         raft.timer_report.at_ms = raft.now_ms
 
 
-def inherit(raft):
+def inherit(raft: "State") -> None:
     """We have just become the leader: continue the timers of the last report."""
     report = raft.timer_report
     report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has left

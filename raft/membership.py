@@ -30,6 +30,19 @@ from raftnow.raft.message import (
     identity,
 )
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from raftnow.raft.core import Raft
+    from raftnow.raft.interfaces import Member
+    from raftnow.raft.state import State
+
+# Positions in a member.
+_ID = const(0)
+_INCARNATION = const(1)
+_ROLE = const(2)
+
 _SIZE = const(8)
 _INCARNATION_MAX = const(0xFFFF)
 MEMBERS_MAX = const(22)  # ids ever used: more do not fit into one entry
@@ -42,49 +55,59 @@ class NotNow(Exception):
 
 class Configuration:
     """Immutable. `members`: (id, incarnation, role, chip), ids ascending; `identities`: of all
-    these, in that order; `voters`, `learners`: identities; `majority`: how many voters make one."""
+    these, in that order; `voters`, `learners`: identities; `majority`: how many voters make one.
 
-    def __init__(self, members=()):
+    Invariant: each id occurs once, so `voters` and `learners` are disjoint.
+    """
+
+    def __init__(self, members: "Iterable[Member]" = ()) -> None:
         self.members = tuple(sorted(members))
-        self.identities = tuple([identity(m[0], m[1]) for m in self.members])
-        self.voters = tuple([identity(m[0], m[1]) for m in self.members if m[2] == VOTER])
-        self.learners = tuple([identity(m[0], m[1]) for m in self.members if m[2] == LEARNER])
+        self.identities = tuple([identity(m[_ID], m[_INCARNATION]) for m in self.members])
+        self.voters = self._with_role(VOTER)
+        self.learners = self._with_role(LEARNER)
         self.majority = len(self.voters) // 2 + 1
 
-    def holds(self, who):
+    def _with_role(self, role: int) -> tuple[int, ...]:
+        return tuple([identity(m[_ID], m[_INCARNATION]) for m in self.members if m[_ROLE] == role])
+
+    def holds(self, who: int) -> bool:
         """True if identity `who` is a voter or a learner."""
         return who in self.voters or who in self.learners
 
-    def place(self, who):
+    def place(self, who: int) -> int | None:
         """The place of identity `who` in `members`; None if it is neither voter nor learner."""
         return self.identities.index(who) if self.holds(who) else None
 
-    def find(self, member):
+    def find(self, member: int) -> tuple[int, int, int]:
         """(incarnation, role, chip) that id `member` had last; (0, REMOVED, 0) if it was never
         used."""
-        for found in self.members:
-            if found[0] == member:
-                return found[1:]
+        for found, incarnation, role, chip in self.members:
+            if found == member:
+                return incarnation, role, chip
         return 0, REMOVED, 0
 
-    def changed(self, member, incarnation, role, chip):
+    def changed(self, member: int, incarnation: int, role: int, chip: int) -> "Configuration":
         """A Configuration with one member changed or added."""
-        others = [m for m in self.members if m[0] != member]
+        others = [m for m in self.members if m[_ID] != member]
         others.append((member, incarnation, role, chip))
         return Configuration(others)
 
-    def with_chips(self, chips):
+    def with_chips(self, chips: dict[int, int]) -> "Configuration":
         """A Configuration with the chips that were not known: {id: chip}."""
-        return Configuration([m[:3] + (m[3] or chips.get(m[0], 0),) for m in self.members])
+        members = []
+        for member, incarnation, role, chip in self.members:
+            members.append((member, incarnation, role, chip or chips.get(member, 0)))
+        return Configuration(members)
 
-    def encode(self):
+    def encode(self) -> bytes:
+        """The data of a CONFIGURATION entry."""
         data = bytearray(_SIZE * len(self.members))
         for i, (member, incarnation, role, chip) in enumerate(self.members):
             pack_into("<BBHI", data, _SIZE * i, member, role, incarnation, chip)
         return bytes(data)
 
 
-def decode(data):
+def decode(data: bytes) -> Configuration:
     """The Configuration in `data`, as `encode` makes it. Raises ValueError if there is none."""
     members = []
     before = NOBODY
@@ -99,7 +122,7 @@ def decode(data):
     return Configuration(members)
 
 
-def is_configuration(data):
+def is_configuration(data: bytes) -> bool:
     """True if `decode` takes `data`."""
     try:
         decode(data)
@@ -108,19 +131,20 @@ def is_configuration(data):
     return True
 
 
-def find_newest(raft, index):
+def find_newest(raft: "State", index: int) -> tuple[int, Configuration]:
     """(index, Configuration) of the newest one at or below `index`: in the log, else the one that
     the snapshot holds, else the first one."""
     log = raft.log
     while index > raft.snapshot.index:
-        kind, data = log.entry(index)[1:]
+        _, kind, data = log.entry(index)
         if kind == CONFIGURATION:
             return index, decode(data)
         index -= 1
+    assert raft.snapshot.configuration is not None
     return raft.snapshot.index, raft.snapshot.configuration
 
 
-def may_stand(raft):
+def may_stand(raft: "Raft") -> bool:
     """True if this board is a voter, or was one until a removal that is not committed yet: it may
     hold entries that the others lack (thesis 4.2.2). False if terms or indexes are used up."""
     if raft.term + 1 >= COUNTER_LIMIT or raft.log.is_at_end():
@@ -129,28 +153,29 @@ def may_stand(raft):
         return True
     if raft.commit_index >= raft.configuration_index:
         return False
-    return raft.identity in find_newest(raft, raft.configuration_index - 1)[1].voters
+    _, previous = find_newest(raft, raft.configuration_index - 1)
+    return raft.identity in previous.voters
 
 
-def count(raft, identities):
+def count(raft: "Raft", identities: list[int]) -> int:
     """How many of `identities` are voters, each once."""
     voters = raft.configuration.voters
     return sum([1 for voter in voters if voter in identities])
 
 
-def is_settled(raft):
+def is_settled(raft: "Raft") -> bool:
     """True if the configuration is committed, and so is an entry of this term. On a board that
     still catches up, the newest committed configuration may be an old one."""
     index = raft.commit_index
     return index >= raft.configuration_index and raft.log.term_at(index) == raft.term
 
 
-def may_change(raft):
+def may_change(raft: "Raft") -> bool:
     """True if a change can begin: no other is under way, and an entry of this term is committed."""
     return raft.transfer_to == NOBODY and not raft.log.is_at_end() and is_settled(raft)
 
 
-def change(raft, member, incarnation, role, chip):
+def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) -> int:
     """Leader: append the configuration with one member changed; return its index.
 
     Raises NotNow. Raises ValueError, with a sentence for people, if there can be no such member, or
@@ -182,12 +207,12 @@ def change(raft, member, incarnation, role, chip):
     return raft.append_own(CONFIGURATION, new.encode())
 
 
-def _answers(raft, who):
+def _answers(raft: "Raft", who: int) -> bool:
     """True if `who` has recently answered this leader in its term."""
     return raft.heard_recently(who) and raft.followers[who].heard_seq > 0
 
 
-def order(raft, member, role):
+def order(raft: "Raft", member: int, role: int) -> int:
     """Leader: give `member` (id) another role, as a person asks. Raises as `change`, and ValueError
     if it is no member or has that role already."""
     incarnation, present, chip = raft.configuration.find(member)
@@ -199,7 +224,7 @@ def order(raft, member, role):
 # What a leader changes by itself.
 
 
-def adjust_voters(raft):
+def adjust_voters(raft: "Raft") -> None:
     """Leader, with each heartbeat: bring the voters to their planned number, one change at a time.
 
     While there are too few voters, a learner that has kept up for `promote_ms` becomes one. If
@@ -226,14 +251,14 @@ def adjust_voters(raft):
         _try(raft, ready[0], VOTER)
 
 
-def _is_ready(raft, who):
+def _is_ready(raft: "Raft", who: int) -> bool:
     since_ms = raft.followers[who].caught_up_ms
     if since_ms is None or not _answers(raft, who):
         return False
     return raft.now_ms - since_ms >= raft.settings.promote_ms
 
 
-def _try(raft, who, role):
+def _try(raft: "Raft", who: int, role: int) -> None:
     try:
         order(raft, who & 0xFF, role)
     except ValueError:

@@ -13,18 +13,33 @@ from raftnow.raft import acks
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.raft.core import Raft
+    from raftnow.raft.interfaces import Requester
+    from raftnow.raft.message import Message
+
 CAPACITY = const(8)
 RESEND_MS = const(100)
 
 
 class _Read:
-    def __init__(self, asker, level, done, deadline_ms, key=None):
+    def __init__(
+        self,
+        asker: "Requester | None",
+        level: int,
+        done: "Callable[[int], object] | None",
+        deadline_ms: int,
+        key: object = None,
+    ) -> None:
         self.asker = asker  # (src, incarnation, epoch, request) of a board, None: this one asks
         self.level = level
         self.done = done
         self.deadline_ms = deadline_ms
         self.key = key
-        self.index = None  # a board that has applied so far may answer; None: not known yet
+        self.index: int | None = None  # a board that has applied so far may answer, once known
         self.term = 0  # in which a leader has noted an index for it
         # At the leader: that index, and the AppendEntries after which a majority must answer.
         self.noted_index = self.after_seq = 0
@@ -36,12 +51,14 @@ class _Read:
 class Reads:
     """The reads that one board has under way, CAPACITY at most."""
 
-    def __init__(self, raft):
+    def __init__(self, raft: "Raft") -> None:
         self.raft = raft
-        self._reads = []
+        self._reads: list[_Read] = []
         self._request = 0
 
-    def begin(self, done, level=codes.LINEARIZABLE, key=None):
+    def begin(
+        self, done: "Callable[[int], object]", level: int = codes.LINEARIZABLE, key: object = None
+    ) -> None:
         """`done(code)` is called once. COMMITTED: read the state machine now, within that call.
         NO_LEADER: no leader has confirmed it in `settings.proposal_ms`. BUSY: too many reads wait.
 
@@ -60,7 +77,7 @@ class Reads:
         self._reads.append(_Read(None, level, done, deadline_ms, key))
         self.tick()
 
-    def on_read(self, message):
+    def on_read(self, message: "Message") -> None:
         """A follower asks us for an index. If there is no room, it is ignored, and asks again."""
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
@@ -72,7 +89,7 @@ class Reads:
         self._reads.append(_Read(asker, message.level, None, deadline_ms))
         self.tick()
 
-    def on_read_index(self, message):
+    def on_read_index(self, message: "Message") -> None:
         """The leader's answer."""
         for read in self._reads:
             is_asked = read.request == message.request and read.leader == message.src
@@ -81,16 +98,16 @@ class Reads:
                 read.term = message.term
         self.tick()
 
-    def tick(self):
+    def tick(self) -> None:
         """Do what is due at `raft.now_ms`. Also call this after entries were applied."""
         if self._reads:
             self._go_on_with_all()
 
-    def _go_on_with_all(self):
+    def _go_on_with_all(self) -> None:
         # Not in `tick`: a function with a comprehension always allocates memory.
         self._reads = [read for read in self._reads if not self._go_on(read)]
 
-    def _go_on(self, read):
+    def _go_on(self, read: _Read) -> bool:
         """Do the next step of `read`; True if it has ended."""
         raft = self.raft
         if read.index is not None and read.term < raft.term and read.index > raft.applied_index:
@@ -104,9 +121,10 @@ class Reads:
                 self._ask_leader(read)
         if read.index is not None:
             if read.asker is not None:
-                self._answer(read)
+                self._answer(read.asker, read.index)
                 return True
             if raft.applied_index >= read.index:
+                assert read.done is not None  # only the reads of other nodes have none
                 read.done(codes.COMMITTED)
                 return True
         if raft.now_ms < read.deadline_ms:
@@ -115,7 +133,7 @@ class Reads:
             read.done(codes.NO_LEADER)
         return True
 
-    def _confirm(self, read):
+    def _confirm(self, read: _Read) -> None:
         """Leader: note an index, and wait for proof that we still lead."""
         raft = self.raft
         if read.term != raft.term:
@@ -133,7 +151,7 @@ class Reads:
         if acks.is_confirmed(raft, read.after_seq):
             read.index = read.noted_index
 
-    def _ask_leader(self, read):
+    def _ask_leader(self, read: _Read) -> None:
         raft = self.raft
         if raft.now_ms < raft.quiet_until_ms:
             return  # our share of the channel is used up
@@ -152,9 +170,10 @@ class Reads:
         message.request = read.request
         message.level = read.level
 
-    def _answer(self, read):
-        message = self.raft.outbox.add(codes.READ_INDEX, read.asker[0], self.raft.term)
-        message.dst_incarnation = read.asker[1]
-        message.heard_epoch = read.asker[2]
-        message.request = read.asker[3]
-        message.index = read.index
+    def _answer(self, asker: "Requester", index: int) -> None:
+        dst, incarnation, epoch, request = asker
+        message = self.raft.outbox.add(codes.READ_INDEX, dst, self.raft.term)
+        message.dst_incarnation = incarnation
+        message.heard_epoch = epoch
+        message.request = request
+        message.index = index

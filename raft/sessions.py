@@ -4,8 +4,7 @@
     commands   session u32, sequence u32, waiting u8, [fence], then for each: length u8, command of
                the state machine
     fence      field u8, value u32; present if `waiting` has 0x80 set
-    shared     the radio's channel, the program that all boards run, the one before, the patch to
-               the firmware, the board that serves the home's broker, u32 each; 0: none
+    shared     the cluster metadata: five fields, u32 each, 0 at first
     image      shared, then for each session, the longest open first: id u32, client, oldest u32,
                used u32, count u8, then for each outcome that is kept: place u8, outcome u8, index
                u32
@@ -21,7 +20,7 @@ cluster metadata has that value at this point of the log. Otherwise their result
 
 The table is a part of the replicated state, and of snapshots. When it is full, a new session takes
 the place of the one that was used least recently. All that follows from the log alone, and so do
-the numbers in `shared`, which only firmware/ understands.
+the cluster metadata in `shared`. The core gives its fields no meaning.
 """
 
 from struct import pack, pack_into, unpack, unpack_from
@@ -40,6 +39,10 @@ from raftnow.raft.message import (
     const,
 )
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import StateMachine
+
 SESSIONS_MAX = const(24)
 WINDOW = const(16)
 HEAD_SIZE = const(9)
@@ -51,14 +54,14 @@ _SHARED_SIZE = const(20)
 _RECORD = const(20)  # without the outcomes
 
 
-def client_name(src, incarnation, epoch):
+def client_name(src: int, incarnation: int, epoch: int) -> bytes:
     """7 bytes that name a client: a board or PC, since its last start."""
     name = bytearray(CLIENT_SIZE)
     pack_into("<BHI", name, 0, src, incarnation, epoch)
     return bytes(name)
 
 
-def shared_entry(numbers):
+def shared_entry(numbers: tuple[int, ...]) -> bytes:
     """The data of an entry that replaces the five numbers that all boards share."""
     return pack("<5I", *numbers)
 
@@ -82,7 +85,9 @@ def commands_offset(data: bytes) -> int:
     return HEAD_SIZE + _FENCE_SIZE if has_fence else HEAD_SIZE
 
 
-def commands_entry(session, sequence, waiting, *commands, fence=b""):
+def commands_entry(
+    session: int, sequence: int, waiting: int, *commands: bytes, fence: bytes = b""
+) -> bytes:
     """The data of an entry with `commands`, numbered from `sequence` on; `waiting`: 0..WINDOW -
     1; `fence`: from `metadata_fence`, or empty."""
     data = bytearray(HEAD_SIZE)
@@ -95,14 +100,17 @@ def commands_entry(session, sequence, waiting, *commands, fence=b""):
 
 
 class _Session:
-    def __init__(self, number, client):
+    """Invariants: `id <= used`; `oldest` never falls; `results` is a ring with the results of the
+    commands `oldest` to `oldest + WINDOW - 1`, in which code 0 means not applied yet."""
+
+    def __init__(self, number: int, client: bytes) -> None:
         self.id = number
         self.client = client
         self.oldest = 1  # outcomes of lower numbers are forgotten
         self.used = number  # index of its last entry
         self.results = bytearray(_RESULT * WINDOW)
 
-    def outcome(self, sequence):
+    def outcome(self, sequence: int) -> tuple[int, int]:
         """(outcome, index) of a command; (0, 0): not applied yet; (UNKNOWN, 0): forgotten."""
         if sequence < self.oldest:
             return UNKNOWN, 0
@@ -111,7 +119,7 @@ class _Session:
             return 0, 0
         return unpack_from("<BI", self.results, at)
 
-    def forget_below(self, oldest):
+    def forget_below(self, oldest: int) -> None:
         while self.oldest < oldest:
             self.results[self.oldest % WINDOW * _RESULT] = 0
             self.oldest += 1
@@ -122,12 +130,12 @@ class _Session:
 class Sessions:
     """The table of sessions. It applies all entries to `machine`, the state machine."""
 
-    def __init__(self, machine):
+    def __init__(self, machine: "StateMachine") -> None:
         self.machine = machine
-        self._open = []  # the longest open first
-        self.shared = (0, 0, 0, 0, 0)
+        self._open: list[_Session] = []  # the longest open first
+        self.shared: tuple[int, ...] = (0, 0, 0, 0, 0)
 
-    def apply(self, index, kind, data):
+    def apply(self, index: int, kind: int, data: bytes) -> int | None:
         """Apply the entry at `index`; return the outcome of its last command, None if it has none.
 
         A repeat returns the outcome of the first copy. NO_SESSION: the command was not applied.
@@ -161,37 +169,37 @@ class Sessions:
         while at < size and sequence < last:
             begin = at + 1
             at = begin + data[at]
-            code = session.outcome(sequence)[0]
+            code, _ = session.outcome(sequence)
             if code == 0:
                 code = FENCED if is_fenced else self.machine.apply(data[begin:at])
                 pack_into("<BI", session.results, sequence % WINDOW * _RESULT, code, index)
             sequence += 1
         return code
 
-    def outcome(self, number, sequence):
+    def outcome(self, number: int, sequence: int) -> tuple[int, int]:
         """(outcome, index) of command `sequence` in session `number`. (0, 0): not applied yet;
         (UNKNOWN, 0): forgotten, as the client no longer waits for it; (NO_SESSION, 0): closed."""
         session = self._find(number)
         return (NO_SESSION, 0) if session is None else session.outcome(sequence)
 
-    def of_client(self, client):
+    def of_client(self, client: bytes) -> int:
         """Id of the session that `client` (7 bytes) has open, 0 if none."""
         for session in self._open:
             if session.client == client:
                 return session.id
         return 0
 
-    def ids(self):
+    def ids(self) -> list[int]:
         """The ids of the open sessions, the longest open first."""
         return [session.id for session in self._open]
 
-    def _find(self, number):
+    def _find(self, number: int) -> _Session | None:
         for session in self._open:
             if session.id == number:
                 return session
         return None
 
-    def _begin(self, index, client):
+    def _begin(self, index: int, client: bytes) -> int:
         if len(client) != CLIENT_SIZE:
             return BAD_COMMAND
         for session in self._open:
@@ -203,7 +211,7 @@ class Sessions:
         self._open.append(_Session(index, client))
         return COMMITTED
 
-    def snapshot(self):
+    def snapshot(self) -> bytes:
         """The table and the shared numbers as bytes."""
         parts = []
         for session in self._open:
@@ -220,7 +228,7 @@ class Sessions:
             parts.append(record)
         return shared_entry(self.shared) + b"".join(parts)
 
-    def restore(self, image, state):
+    def restore(self, image: bytes, state: bytes) -> None:
         """Take over `image`, a table as `snapshot` makes it, and `state`, a snapshot of the state
         machine. Raises ValueError, and changes nothing, if one of them is damaged."""
         if len(image) < _SHARED_SIZE:

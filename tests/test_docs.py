@@ -1,5 +1,6 @@
 """The documents are right: generated tables, rules, links and commands."""
 
+import doctest
 import pkgutil
 import re
 import subprocess
@@ -9,6 +10,7 @@ import tomllib
 import pytest
 
 import raftnow
+from raftnow import raft
 from raftnow.collector import protocol
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.raft import wire
@@ -36,6 +38,11 @@ def test_the_generated_parts_are_up_to_date(path):
 def test_a_document_without_a_part_is_refused():
     with pytest.raises(ValueError, match="inside.md has no part 'chip'"):
         tables.rewritten(tables.INSIDE, "")
+
+
+def test_the_example_in_the_docstring_of_the_core_runs():
+    failed, attempted = doctest.testmod(raft)
+    assert attempted and not failed
 
 
 def test_there_are_rules():

@@ -8,7 +8,7 @@ import tokenize
 
 import pytest
 
-from raftnow.tools.build import FOLDERS, ROOT
+from raftnow.tools.build import FOLDERS, HOST_ONLY, ROOT, firmware_files, runtime_imports
 
 # Modules of MicroPython that the core may use: none has a clock, a radio, files or random numbers.
 # CPython has them, too, except for `cryptolib`, for which raftnow has a replacement.
@@ -18,24 +18,16 @@ CHIP |= {"socket", "struct", "sys", "time", "binascii", "io", "vfs"} | BUILT_INS
 CHIP |= {"builtins"}  # firmware.programs.patches changes how modules are imported
 CHIP |= {"collections", "typing"}  # only for type checkers; boards do not import them
 BOARD_FILES = [ROOT / "boot.py"] + sorted(
-    path for folder in FOLDERS for path in (ROOT / folder).glob("**/*.py")
+    path
+    for folder in FOLDERS
+    for path in (ROOT / folder).glob("**/*.py")
+    if path.relative_to(ROOT).as_posix() not in HOST_ONLY
 )
-
-
-def imports(text: str) -> set[str]:
-    """Return the dotted names that `text` imports, also inside functions."""
-    names = set()
-    for node in ast.walk(ast.parse(text)):
-        if isinstance(node, ast.Import):
-            names |= {alias.name for alias in node.names}
-        elif isinstance(node, ast.ImportFrom):
-            names |= {node.module, *("%s.%s" % (node.module, alias.name) for alias in node.names)}
-    return names
 
 
 def foreign_imports(text: str, allowed: set[str]) -> set[str]:
     """Return the top-level modules that `text` imports, except for raftnow and `allowed`."""
-    return {name.partition(".")[0] for name in imports(text)} - allowed - {"raftnow"}
+    return {name.partition(".")[0] for name in runtime_imports(text)} - allowed - {"raftnow"}
 
 
 @pytest.mark.parametrize("path", BOARD_FILES, ids=lambda path: str(path.relative_to(ROOT)))
@@ -54,8 +46,20 @@ def test_board_modules_have_no_import_cycle():
     graph = {}
     for path in BOARD_FILES:
         module = ".".join(("raftnow", *path.relative_to(ROOT).with_suffix("").parts))
-        graph[module] = imports(path.read_text())
+        graph[module] = runtime_imports(path.read_text())
     graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, with the cycle
+
+
+def test_boards_neither_have_nor_import_the_interfaces():
+    assert "/raftnow/raft/core.py" in firmware_files()
+    assert "/raftnow/raft/interfaces.py" not in firmware_files()
+    for path in BOARD_FILES:
+        assert "raftnow.raft.interfaces" not in runtime_imports(path.read_text()), path
+
+
+def test_imports_for_type_checkers_are_not_runtime_imports():
+    text = "if TYPE_CHECKING:\n    import a\nelse:\n    import b\ndef f():\n    from c import d"
+    assert runtime_imports(text) == {"b", "c", "c.d"}
 
 
 def test_a_foreign_import_is_found():
@@ -108,22 +112,29 @@ def go_on(raft, turn, message):
     assert sorted(foreign_writes(text)) == ["raft.term", "self.raft.log.size", "turn.other"]
 
 
+TYPE_IMPORTS = ("TYPE_CHECKING = ", "if TYPE_CHECKING:")
+
+
 def code_lines(text):
-    """The number of lines with code: without docstrings, comments and empty lines."""
+    """The number of lines with code: without docstrings, comments, empty lines, and the imports
+    that only type hints need."""
     documented = ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
-    docstrings = set()
+    skipped = set()
     for part in ast.walk(ast.parse(text)):
         if isinstance(part, documented) and ast.get_docstring(part) is not None:
-            docstrings.update(range(part.body[0].lineno, part.body[0].end_lineno + 1))
+            skipped.update(range(part.body[0].lineno, part.body[0].end_lineno + 1))
+        elif isinstance(part, ast.If | ast.Assign) and ast.unparse(part).startswith(TYPE_IMPORTS):
+            skipped.update(range(part.lineno, part.end_lineno + 1))
     lines = set()
     for token in tokenize.generate_tokens(io.StringIO(text).readline):
         if token.string.strip() and token.type != tokenize.COMMENT:
             lines.update(range(token.start[0], token.end[0] + 1))
-    return len(lines - docstrings)
+    return len(lines - skipped)
 
 
 def test_the_core_is_read_in_an_hour():
-    lines = {path.name: code_lines(path.read_text()) for path in (ROOT / "raft").glob("*.py")}
+    core = [path for path in BOARD_FILES if path.parent.name == "raft"]
+    lines = {path.name: code_lines(path.read_text()) for path in core}
     assert max(lines.values()) <= 280 and sum(lines.values()) < 3000, lines
 
 

@@ -15,6 +15,7 @@ from raftnow.firmware.examples import lampplan
 
 from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
+from raftnow.firmware.admin import MEMBERS
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.store import JournalDamaged
@@ -23,15 +24,7 @@ from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.raft import membership, wire
 from raftnow.raft.auth import KeyRing, cluster_hash
 from raftnow.raft.database import Database, add_command, delete_command, set_command
-from raftnow.raft.message import (
-    COMMAND,
-    COMMITTED,
-    FIRST_PC,
-    MEMBERS,
-    STATUS,
-    VOTER,
-    Message,
-)
+from raftnow.raft.message import COMMAND, COMMITTED, FIRST_PC, STATUS, VOTER, Message
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.settings import Settings

@@ -1,5 +1,6 @@
 """The firmware for boards: its source files, and the bytecode that `mpy-cross` makes of them."""
 
+import ast
 import functools
 import hashlib
 import pathlib
@@ -17,6 +18,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
+HOST_ONLY = ("raft/interfaces.py",)  # in those folders, but only for type checkers
 
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an
 # invariant broken must restart, not carry on.
@@ -37,8 +39,35 @@ def firmware_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
     files = start_files(root) | {"/raftnow/__init__.py": pathlib.Path(raftnow.__file__)}
     for folder in FOLDERS:
         for source in sorted((root / folder).rglob("*.py")):
-            files["/raftnow/" + source.relative_to(root).as_posix()] = source
+            name = source.relative_to(root).as_posix()
+            if name not in HOST_ONLY:
+                files["/raftnow/" + name] = source
     return files
+
+
+def runtime_imports(source: str) -> set[str]:
+    """Find what a module may import when it runs, also inside functions.
+
+    Args:
+        source: The text of the module.
+
+    Returns:
+        Dotted names, without those under `if TYPE_CHECKING:`. `from a import b` gives both `a` and
+        `a.b`, as `b` may be a module.
+    """
+    names = set()
+    pending: list[ast.AST] = [ast.parse(source)]
+    while pending:
+        node = pending.pop()
+        if isinstance(node, ast.Import):
+            names |= {alias.name for alias in node.names}
+        elif isinstance(node, ast.ImportFrom):
+            names |= {node.module, *("%s.%s" % (node.module, alias.name) for alias in node.names)}
+        elif isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
+            pending += node.orelse
+        else:
+            pending += ast.iter_child_nodes(node)
+    return names
 
 
 def modules(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:

@@ -18,7 +18,9 @@ count only while that appointment is the latest one in the log.
 
 from struct import pack, unpack
 
+from raftnow.firmware import admin
 from raftnow.firmware.config_values import ConfigError, is_decimal, text, whole
+from raftnow.firmware.metadata import GATEWAY, with_field
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.database import check_place
@@ -36,7 +38,6 @@ TRIES = const(6)
 NEEDED = const(7)  # it broke off its search for the router, as the majority needs it
 
 _STATUS = "<BBI"
-_FIELD = const(4)  # of the cluster metadata: the appointment, node id | its number << 8
 _APPOINTMENTS = const(1 << 22)  # then the numbers repeat: an appointment has 30 bits
 _LOOK_MS = const(100)
 _TELL_MS = const(1000)
@@ -117,7 +118,7 @@ class Writer:
     def write(self, command: bytes) -> None:
         """Propose `command`. Call this only while `result` is not None."""
         self.result = None
-        self._driver.propose(command, self._on_result, metadata_fence(_FIELD, self.appointment))
+        self._driver.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
 
     def _on_result(self, code: int, index: int, term: int) -> None:
         self.result = code
@@ -174,7 +175,7 @@ class Gateway:
 
     def _appointment(self) -> int:
         """The latest appointment that this node has applied; 0: there was none."""
-        return self._driver.raft.sessions.shared[_FIELD]
+        return self._driver.raft.sessions.shared[GATEWAY]
 
     # The leader.
 
@@ -202,7 +203,7 @@ class Gateway:
         if chosen != server:
             number = ((self._appointment() >> 8) + 1) % _APPOINTMENTS
             try:
-                raft.share(raft.sessions.shared[:_FIELD] + (chosen | number << 8,))
+                raft.share(with_field(raft.sessions.shared, GATEWAY, chosen | number << 8))
             except Busy:
                 return
             self._driver.touched = True
@@ -254,7 +255,7 @@ class Gateway:
         elif raft.leader != codes.NOBODY:
             order = raft.outbox.add(codes.ORDER, raft.leader, raft.term)
             order.request = 0
-            order.order = codes.ORDER_SERVES
+            order.order = admin.ORDER_SERVES
             order.member = word
             self._driver.touched = True
 

@@ -14,6 +14,8 @@ A PC orders that for one board after another.
 
 from struct import pack
 
+from raftnow.firmware import admin
+from raftnow.firmware.metadata import APP, PATCH, PREVIOUS_APP, with_field
 from raftnow.firmware.storage import nvs
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
@@ -66,7 +68,8 @@ class Programs:
     def tick(self, now_ms):
         """Do what is due; return when there is more to do."""
         raft = self._driver.raft
-        _, program, before, patch, _ = raft.sessions.shared
+        shared = raft.sessions.shared
+        program, before, patch = shared[APP], shared[PREVIOUS_APP], shared[PATCH]
         missing = 0
         if raft.is_current():
             if program != self.runs:
@@ -114,7 +117,7 @@ class Programs:
 
     def is_outdated(self) -> bool:
         """True if the cluster runs another app than this node, which is still fetching it."""
-        return self._driver.raft.sessions.shared[1] != self.runs
+        return self._driver.raft.sessions.shared[APP] != self.runs
 
     # What the runner of programs reports.
 
@@ -128,7 +131,7 @@ class Programs:
         """The program has failed with the error `text`. Tells everybody now, and each PC that asks
         later. Cuts `text` to fit into a frame. Empty: the error is over."""
         self._error = text.replace("\n", " ").encode()[:FREE_IN_STATUS]
-        self._driver.requests.announce(codes.PROGRAM)
+        self._driver.requests.announce(admin.PROGRAM)
 
     def status(self, now_ms):
         """The answer to a POLL for PROGRAM: HEAD, the bits of missing pieces, the name of the
@@ -136,7 +139,8 @@ class Programs:
         and the error of that app follow. Both errors are cut to fit into one frame."""
         deployment = self._deployment
         coming, missing, free_kb = (0, b"", 0) if deployment is None else deployment.progress()
-        _, program, before, _, _ = self._driver.raft.sessions.shared
+        shared = self._driver.raft.sessions.shared
+        program, before = shared[APP], shared[PREVIOUS_APP]
         since_s = (now_ms - self._since_ms) // 1000
         head = pack(HEAD, self.runs, program, before, coming, since_s, free_kb, len(missing))
         head += missing + self._module.encode() + b"\n"
@@ -170,7 +174,7 @@ class Programs:
             elif raft.leader != codes.NOBODY:
                 order = raft.outbox.add(codes.ORDER, raft.leader, raft.term)
                 order.request = 0
-                order.order = codes.ORDER_FAILS
+                order.order = admin.ORDER_FAILS
                 order.member = self.runs
         return self._report_ms
 
@@ -182,16 +186,17 @@ class Programs:
         if not self.deployment().holds(number):
             raise Busy()
         raft = self._driver.raft
-        channel, program, before, patch, server = raft.sessions.shared
-        if order == codes.ORDER_RUN and number != program:
-            raft.share((channel, number, program, patch, server))
-        elif order == codes.ORDER_PATCH and number != patch:
-            raft.share((channel, program, before, number, server))
+        shared = raft.sessions.shared
+        if order == admin.ORDER_RUN and number != shared[APP]:
+            raft.share(with_field(with_field(shared, PREVIOUS_APP, shared[APP]), APP, number))
+        elif order == admin.ORDER_PATCH and number != shared[PATCH]:
+            raft.share(with_field(shared, PATCH, number))
 
     def note_failure(self, who, number):
         """Leader: program `number` does not work on the board with identity `who`."""
         raft = self._driver.raft
-        channel, program, before, patch, server = raft.sessions.shared
+        shared = raft.sessions.shared
+        program, before = shared[APP], shared[PREVIOUS_APP]
         if not number == program == self.runs or number == before:
             return
         boards = raft.configuration.voters + raft.configuration.learners
@@ -199,7 +204,7 @@ class Programs:
         if 2 * len(self._fails_on) > len(boards):
             try:
                 # Both numbers are the same from now on, so this program is not given up in turn.
-                raft.share((channel, before, before, patch, server))
+                raft.share(with_field(shared, APP, before))
             except Busy:
                 pass  # the boards repeat their reports
 

@@ -13,6 +13,7 @@ A board accepts only pieces of the program that it wants. Only a PC can make it 
 This module is loaded when it is first needed.
 """
 
+from raftnow.firmware import admin
 from raftnow.firmware.programs import program_files
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -151,7 +152,7 @@ class Deployment:
         if others and now_ms >= raft.quiet_until_ms:
             poll = raft.outbox.add(codes.POLL, others[self._place % len(others)] & 0xFF, raft.term)
             poll.request = number
-            poll.part = codes.PIECES
+            poll.part = admin.PIECES
             poll.level = codes.STALE
             poll.offset = 0 if self._download is None else self._download.wanted()
 

@@ -20,6 +20,7 @@ DISCOVER and ANNOUNCE have a key of their own, which collectors have too (raft.a
 nobody for other frames, and there is a separate `Peers` for them.
 """
 
+from raftnow.firmware import admin, metadata
 from raftnow.firmware.config import CHANNELS
 from raftnow.firmware.membership.peers import Peers, echo
 from raftnow.raft import message as codes
@@ -102,7 +103,7 @@ class Channels:
         if not raft.is_current():
             return
         self._index = raft.applied_index
-        channel = raft.sessions.shared[0]
+        channel = raft.sessions.shared[metadata.CHANNEL]
         if not channel or channel == self.home:
             self._next = 0
         elif channel != self._next:
@@ -271,7 +272,7 @@ class Channels:
                 return
             order = raft.outbox.add(codes.ORDER, raft.leader, raft.term)
             order.request = 0
-            order.order = codes.ORDER_MOVE
+            order.order = admin.ORDER_MOVE
             order.member = self._called_to
 
     def move(self, channel):
@@ -287,5 +288,5 @@ class Channels:
         if not 1 <= channel <= CHANNELS:
             raise ValueError("there is no channel %d" % channel)
         shared = self._driver.raft.sessions.shared
-        if channel != shared[0]:
-            self._driver.raft.share((channel,) + shared[1:])
+        if channel != shared[metadata.CHANNEL]:
+            self._driver.raft.share(metadata.with_field(shared, metadata.CHANNEL, channel))

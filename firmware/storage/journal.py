@@ -218,7 +218,7 @@ class Recovered:
         self.term = 0
         self.vote = NOBODY
         self.epoch = 0
-        self.snapshot = None
+        self.snapshot: Snapshot | None = None
         self.entries = []
 
     def holds_a_log(self):
@@ -236,7 +236,8 @@ class Recovery:
         self.store = store
         self.generation = 1
         self.sequence = 0
-        self._coming = None  # a snapshot that is not complete yet
+        self._coming: bytearray | None = None  # a snapshot that is not complete yet
+        self._coming_index = 0
 
     def run(self):
         """Read the whole store. Returns a Recovered. Raises JournalDamaged."""
@@ -334,14 +335,15 @@ class Recovery:
                     "the snapshot at %s replaces no entries" % self.store.place(at)
                 )
             if offset == 0:
-                self._coming = Snapshot(index, term, bytearray())
+                self._coming_index = index
+                self._coming = bytearray()
             coming = self._coming
-            if coming is None or coming.index != index or offset != len(coming.image):
+            if coming is None or self._coming_index != index or offset != len(coming):
                 raise JournalDamaged("the snapshot at %s has a gap" % self.store.place(at))
-            coming.image.extend(payload[12:])
-            if len(coming.image) >= total:
+            coming.extend(payload[12:])
+            if len(coming) >= total:
                 self._coming = None
-                _take_over(found, Snapshot(index, term, bytes(coming.image)))
+                _take_over(found, Snapshot(index, term, bytes(coming)))
 
     def _numbers(self, layout, payload, at):
         """The numbers at the beginning of `payload`, from the record at byte `at`."""

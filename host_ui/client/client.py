@@ -19,6 +19,8 @@ from dataclasses import dataclass
 
 from raftnow.collector import protocol
 from raftnow.firmware import faults
+from raftnow.firmware.admin import DATABASE, ORDER_PATCH, ORDER_RESTART, ORDER_RUN
+from raftnow.firmware.admin_names import ORDER_TEXTS
 from raftnow.firmware.programs.program_files import FREE_IN_PIECE
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.database import CHANGES, Place, Value, command_text
@@ -38,15 +40,12 @@ from raftnow.raft.message import (
     FIRST_PC,
     LINEARIZABLE,
     NOBODY,
-    ORDER_PATCH,
-    ORDER_RESTART,
-    ORDER_RUN,
     OUTCOME,
     PIECE,
     STATUS,
     Message,
 )
-from raftnow.raft.names import DATABASE, LAST_PC, ORDER_TEXTS
+from raftnow.raft.names import LAST_PC
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
 
 COLLECTOR_SILENT_MS = 5000

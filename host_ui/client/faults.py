@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 
+from raftnow.firmware.admin import ORDER_PROMOTE, ORDER_REMOVE, ORDER_TRANSFER
 from raftnow.firmware.faults import (
     DEAFEN,
     HEAL,
@@ -25,7 +26,7 @@ from raftnow.firmware.faults import (
     STEP_DOWN,
     TIME_OUT,
 )
-from raftnow.raft.message import FIRST_PC, ORDER_PROMOTE, ORDER_REMOVE, ORDER_TRANSFER
+from raftnow.raft.message import FIRST_PC
 
 LASTS_S = 60
 PAUSE_MS = 2000

@@ -13,6 +13,14 @@ import socket
 import time
 
 from raftnow.collector import protocol
+from raftnow.firmware.admin import (
+    DATABASE,
+    MEMBERS,
+    ORDER_MOVE,
+    ORDER_PATCH,
+    ORDER_RUN,
+    ORDER_TRANSFER,
+)
 from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
 from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.host_ui.client.database import CHANGES
@@ -20,16 +28,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.reads import HEARD_LATELY_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE
 from raftnow.host_ui.client.simulated import Clock
-from raftnow.raft.message import (
-    LINEARIZABLE,
-    MEMBERS,
-    ORDER_MOVE,
-    ORDER_PATCH,
-    ORDER_RUN,
-    ORDER_TRANSFER,
-    REMOVED,
-)
-from raftnow.raft.names import DATABASE
+from raftnow.raft.message import LINEARIZABLE, REMOVED
 
 RECEIVE_MAX = 65535
 DATAGRAMS_A_PUMP = 2000  # so that a flood of frames does not block the caller
@@ -407,7 +406,7 @@ class Link:
             raise LinkError(command.text if command.state == REFUSED else why)
 
     def order(self, order, target, timeout_s):
-        """Send `order` (raft.names.ORDER_TEXTS) to the leader, and wait until it has begun.
+        """Send `order` (of firmware.admin) to the leader, and wait until it has begun.
         `target`: the board, channel or number of a program that it is about.
 
         Raises LinkError if the leader refuses, or does not answer in `timeout_s`; ValueError for a

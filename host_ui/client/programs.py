@@ -7,12 +7,13 @@ from dataclasses import dataclass
 from struct import calcsize, unpack_from
 from typing import TYPE_CHECKING
 
+from raftnow.firmware.admin import PROGRAM
 from raftnow.firmware.programs.current import HEAD
 from raftnow.firmware.programs.deploy import SPARE_KB
 from raftnow.firmware.programs.program_files import FREE_IN_PIECE, pieces_of
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client.requests import Reading
-from raftnow.raft.message import PROGRAM, STALE
+from raftnow.raft.message import STALE
 
 if TYPE_CHECKING:
     from raftnow.host_ui.client.client import Client

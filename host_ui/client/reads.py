@@ -7,6 +7,16 @@ each of the others has its turn.
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from raftnow.firmware.admin import (
+    COUNTS,
+    DATABASE,
+    FIRMWARE,
+    HOME,
+    MEMBERS,
+    NEIGHBOURS,
+    PROGRAM,
+    WEAR,
+)
 from raftnow.firmware.health import counts
 from raftnow.firmware.home.gateway import read_status
 from raftnow.firmware.radio import neighbours
@@ -15,19 +25,7 @@ from raftnow.host_ui.client.database import contents, database_of
 from raftnow.host_ui.client.programs import Running
 from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_board
 from raftnow.raft.membership import decode
-from raftnow.raft.message import (
-    COUNTS,
-    FIRMWARE,
-    HOME,
-    MEMBERS,
-    NEIGHBOURS,
-    POLL,
-    PROGRAM,
-    STALE,
-    WEAR,
-    Message,
-)
-from raftnow.raft.names import DATABASE
+from raftnow.raft.message import POLL, STALE, Message
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 

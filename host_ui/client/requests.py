@@ -3,8 +3,9 @@
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from raftnow.raft.message import FIRST_PC, LINEARIZABLE, NO_LEADER, NOT_NOW
-from raftnow.raft.names import DATABASE, ORDER_TEXTS
+from raftnow.firmware.admin import DATABASE, NOT_NOW
+from raftnow.firmware.admin_names import ORDER_TEXTS
+from raftnow.raft.message import FIRST_PC, LINEARIZABLE, NO_LEADER
 
 SENT = "sent"
 IN_LOG = "accepted"

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
+from raftnow.firmware.admin_names import ORDER_TEXTS, PART_TEXTS, RESULT_TEXTS
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.client.database import entry_text
 from raftnow.host_ui.model.filter import Filter
@@ -16,6 +17,7 @@ from raftnow.raft.message import (
     GRANTED,
     HELLO,
     NOBODY,
+    ORDER,
     OUTCOME,
     PRE,
     SNAPSHOT,
@@ -27,7 +29,6 @@ from raftnow.raft.message import (
     Message,
 )
 from raftnow.raft.names import ROLE_NAMES, TYPE_NAMES
-from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS, WITH_BYTES, WITH_ENTRIES
 
 _HEADER = [name for name, _, _ in HEADER_FIELDS[3:]]
@@ -113,7 +114,7 @@ def _details(message):
     if message.type == VOTE:
         return ": yes" if message.flags & GRANTED else ": no"
     if message.type == OUTCOME:
-        return ": " + OUTCOME_TEXTS.get(message.code, f"code {message.code}")
+        return ": " + RESULT_TEXTS.get(message.code, f"code {message.code}")
     if message.type == CATCH_UP:
         last = message.prev_index + len(message.entries)
         return " %d..%d after term %d" % (message.prev_index + 1, last, message.prev_term)
@@ -139,7 +140,7 @@ def explained(heard: HeardFrame) -> Iterator[tuple[str, str, str]]:
         yield "dropped", heard.reason or "", "why this frame is ignored"
         return
     for name, _, meaning in (HEADER_FIELDS[1], *HEADER_FIELDS[3:], *FIELDS[message.type]):
-        yield name, _said(name, getattr(message, name)), meaning
+        yield name, _said(message, name), meaning
     if message.type in WITH_ENTRIES:
         for index, (term, *entry) in enumerate(message.entries, message.prev_index + 1):
             yield "entry %d" % index, entry_text(*entry), "of term %d" % term
@@ -147,7 +148,12 @@ def explained(heard: HeardFrame) -> Iterator[tuple[str, str, str]]:
         yield "data", message.data.hex(" "), "%d bytes" % len(message.data)
 
 
-def _said(name, value):
+def _said(message, name):
+    value = getattr(message, name)
+    if name == "order" and message.type == ORDER:
+        return "%d  %s" % (value, ORDER_TEXTS.get(value, "unknown request"))
+    if name == "part":
+        return "%d  %s" % (value, PART_TEXTS.get(value, "unknown part"))
     if name == "type":
         return "%d  %s" % (value, TYPE_NAMES[value])
     if name in ("src", "dst", "vote", "leader", "member"):
@@ -155,7 +161,7 @@ def _said(name, value):
     if name == "role" and value < len(ROLE_NAMES):
         return "%d  %s" % (value, ROLE_NAMES[value])
     if name == "code":
-        return "%d  %s" % (value, OUTCOME_TEXTS.get(value, "unknown code"))
+        return "%d  %s" % (value, RESULT_TEXTS.get(value, "unknown code"))
     return str(value)
 
 

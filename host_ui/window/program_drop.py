@@ -2,10 +2,11 @@
 
 from collections.abc import Callable
 
+from raftnow.firmware.admin import ORDER_RUN, PROGRAM
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.programs import Push
 from raftnow.host_ui.model.model import Model
-from raftnow.raft.message import ORDER_RUN, PROGRAM, STALE
+from raftnow.raft.message import STALE
 
 RUNS_MS = 1000  # after this time, the boards run the new program
 

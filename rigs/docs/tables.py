@@ -1,9 +1,9 @@
 """The generated parts of docs/. They are made from the code, so they are always right."""
 
 from raftnow.collector import protocol
-from raftnow.firmware import led
+from raftnow.firmware import admin_names, led
 from raftnow.host_ui.model.lessons import LESSONS
-from raftnow.raft import names, outcomes, wire
+from raftnow.raft import names, wire
 from raftnow.tools.boards import images
 from raftnow.tools.boards.source import SIZE_MAX
 from raftnow.tools.build import ROOT
@@ -35,6 +35,10 @@ def protocol_tables():
         made[name] = _fields(wire.FIELDS[kind]) if wire.FIELDS[kind] else "No fixed fields.\n"
         if _tail(kind):
             made[name] += "\n%s.\n" % _tail(kind).capitalize()
+    texts, arguments = admin_names.ORDER_TEXTS, admin_names.ORDER_ARGUMENTS
+    orders = [(code, text, arguments[code]) for code, text in texts.items()]
+    made["orders"] = markdown(("order", "what it asks for", "member"), orders)
+    made["parts"] = markdown(("part", "content"), admin_names.PART_TEXTS.items())
     made["refusals"] = markdown(("reason", "text"), sorted(protocol.REFUSED_TEXTS.items()))
     return made
 
@@ -119,7 +123,7 @@ def _types():
 
 
 def _outcomes():
-    return markdown(("code", "meaning"), sorted(outcomes.OUTCOME_TEXTS.items()))
+    return markdown(("code", "meaning"), sorted(admin_names.RESULT_TEXTS.items()))
 
 
 def markdown(heads, rows):

@@ -13,10 +13,11 @@ from pathlib import Path
 from random import Random
 from threading import Timer
 
+from raftnow.firmware.admin import HOME
 from raftnow.firmware.home.mqtt import SEE, Client, Stream
 from raftnow.host_ui.client.database import commands_of, parsed_command
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import APPEND, COMMITTED, HOME, STALE
+from raftnow.raft.message import APPEND, COMMITTED, STALE
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.tools.build import DATA
 from raftnow.tools.demo.home import home

@@ -12,9 +12,10 @@ import pytest
 from esptool import ESPLoader, FatalError
 from typer.testing import CliRunner
 
+from raftnow.firmware.admin import MEMBERS
 from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import LEARNER, MEMBERS, VOTER
+from raftnow.raft.message import LEARNER, VOTER
 from raftnow.tools.boards import (
     BoardError,
     chip,

@@ -7,6 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.collector import protocol
+from raftnow.firmware.admin import MEMBERS
 from raftnow.host_ui.client import requests as pc
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link, LinkError
@@ -19,7 +20,6 @@ from raftnow.raft.message import (
     FOLLOWER,
     LEADER,
     LEARNER,
-    MEMBERS,
     NOBODY,
     REMOVED,
     VOTER,

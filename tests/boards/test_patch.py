@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftnow.firmware.admin import ORDER_PATCH
 from raftnow.firmware.programs import patches
-from raftnow.raft.message import ORDER_PATCH
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, patch
 

@@ -6,9 +6,10 @@ import time
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.admin import COUNTS
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.raft.message import COUNTS, STALE
+from raftnow.raft.message import STALE
 from raftnow.tools.boards import BoardError
 from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster

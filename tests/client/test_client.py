@@ -5,6 +5,7 @@ import random
 import pytest
 
 from raftnow.collector import protocol
+from raftnow.firmware.admin import DATABASE, ORDER_TRANSFER
 from raftnow.firmware.membership.peers import echo, find_echo
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client import database, requests
@@ -25,7 +26,6 @@ from raftnow.raft.message import (
     HELLO,
     NO_SESSION,
     OPEN_SESSION,
-    ORDER_TRANSFER,
     OUTCOME,
     POLL,
     SESSION_COMMAND,
@@ -34,7 +34,7 @@ from raftnow.raft.message import (
     UNKNOWN,
     Message,
 )
-from raftnow.raft.names import DATABASE, LAST_PC
+from raftnow.raft.names import LAST_PC
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
 from raftnow.raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Codec
 from tests.portable.table import holding, told

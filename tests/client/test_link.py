@@ -7,11 +7,12 @@ import time
 import pytest
 
 from raftnow.collector import protocol
+from raftnow.firmware.admin import ORDER_REMOVE
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.raft.message import FORWARD, ORDER_REMOVE
+from raftnow.raft.message import FORWARD
 from tests.fake_cluster import FakeCluster
 
 

@@ -3,23 +3,15 @@
 import pytest
 
 from raftnow.collector import protocol
+from raftnow.firmware import metadata
+from raftnow.firmware.admin import ORDER_PATCH, ORDER_RUN, PROGRAM
 from raftnow.firmware.programs import program_files
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.programs import Push, Running
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.database import set_command
-from raftnow.raft.message import (
-    COMMITTED,
-    ORDER,
-    ORDER_PATCH,
-    ORDER_RUN,
-    PIECE,
-    POLL,
-    PROGRAM,
-    STALE,
-    STATUS,
-)
+from raftnow.raft.message import COMMITTED, ORDER, PIECE, POLL, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_store import MemoryFiles
 from raftnow.tools.sim.rng import Rng
@@ -105,7 +97,7 @@ class Workshop(Testbed):
     def is_one(self):
         """True if all boards run the program of their leader."""
         leader = self.leader()
-        return leader and self.programs() == {leader.raft.sessions.shared[1]}
+        return leader and self.programs() == {leader.raft.sessions.shared[metadata.APP]}
 
 
 def number_of(image):

@@ -4,10 +4,11 @@ import gc
 
 import pytest
 
+from raftnow.firmware.admin import ORDER_RUN
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.firmware.programs.program_files import FREE_IN_PIECE
 from raftnow.host_ui.client.programs import Running
-from raftnow.raft.message import FIRST_PC, ORDER_RUN, PIECE
+from raftnow.raft.message import FIRST_PC, PIECE
 from raftnow.tools.boards.program import pack
 from tests import app_endings
 from tests.demo.test_programs import EXAMPLES, runs, shown

@@ -2,8 +2,9 @@
 
 import pytest
 
+from raftnow.firmware.admin import HOME
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import HOME, STALE
+from raftnow.raft.message import STALE
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.home import home_at
 from raftnow.tools.demo.running_demo import DemoError

@@ -1,17 +1,8 @@
 """A PC can inject faults. They do what they should, and end by themselves."""
 
+from raftnow.firmware.admin import BAD_ORDER, NO_FAULTS
 from raftnow.firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
-from raftnow.raft.message import (
-    ACCEPTED,
-    BAD_ORDER,
-    FAULT,
-    LEADER,
-    NO_FAULTS,
-    NO_LEADER,
-    OUTCOME,
-    POLL,
-    STATUS,
-)
+from raftnow.raft.message import ACCEPTED, FAULT, LEADER, NO_LEADER, OUTCOME, POLL, STATUS
 from tests.portable.table import raises
 from tests.portable.testbed import Testbed
 

@@ -1,5 +1,6 @@
 """One board serves the home's broker, and another one when it cannot."""
 
+from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
 from raftnow.firmware.home.entities import identifier, level, place_of, typed
 from raftnow.firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Gateway, Settings, read_status
@@ -57,7 +58,7 @@ class House(Testbed):
 
     def named(self):
         """Number of the board that is to serve."""
-        return self.leader().raft.sessions.shared[4] & 0xFF
+        return self.leader().raft.sessions.shared[metadata.GATEWAY] & 0xFF
 
     def status(self):
         return read_status(self.leader().driver.gateway.told())

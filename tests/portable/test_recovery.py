@@ -1,5 +1,6 @@
 """A cluster is recovered without its majority, and then the lost boards return."""
 
+from raftnow.firmware import metadata
 from raftnow.firmware.config import Config
 from raftnow.firmware.membership.recovery import MustRejoin
 from raftnow.raft.database import set_command
@@ -95,7 +96,7 @@ def recovered():
 
 def test_one_board_continues_and_the_other_joins_it():
     testbed = recovered()
-    assert testbed.rejoined == [5] and testbed.leader().raft.sessions.shared[0] == 6
+    assert testbed.rejoined == [5] and testbed.leader().raft.sessions.shared[metadata.CHANNEL] == 6
     assert testbed.members()[5] == (2, LEARNER), "with a new identity"
     assert {testbed.members()[n] for n in (1, 2, 3)} == {(1, REMOVED)}
     testbed.write(8)

@@ -3,8 +3,8 @@ one."""
 
 import pytest
 
+from raftnow.firmware.admin import ORDER_RUN
 from raftnow.raft.core import Busy
-from raftnow.raft.message import ORDER_RUN
 from raftnow.tools.boards import program
 from raftnow.tools.sim.world import World
 

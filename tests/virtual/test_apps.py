@@ -4,8 +4,9 @@ import re
 
 import pytest
 
+from raftnow.firmware.admin import ORDER_MOVE, WEAR
 from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.raft.message import ACK, ORDER_MOVE, STALE, WEAR
+from raftnow.raft.message import ACK, STALE
 from raftnow.tools.boards.provision import logs
 from raftnow.tools.boards.status import look
 from raftnow.tools.build import ROOT, modules, start_files

@@ -11,17 +11,10 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.admin import MEMBERS, ORDER_PROMOTE, ORDER_REMOVE
 from raftnow.firmware.storage.ringstore import RingStore
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.raft.message import (
-    LEARNER,
-    MEMBERS,
-    ORDER_PROMOTE,
-    ORDER_REMOVE,
-    REMOVED,
-    SNAPSHOT,
-    VOTER,
-)
+from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.boards import partitions
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli

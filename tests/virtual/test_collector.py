@@ -9,11 +9,12 @@ import pytest
 from raftnow.collector import protocol
 from raftnow.collector.relay import Collector
 from raftnow.collector.serial import unwrap, wrap
+from raftnow.firmware.admin import ORDER_MOVE
 from raftnow.host_ui.client import bridge
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.auth import KeyRing
-from raftnow.raft.message import APPEND, ORDER, ORDER_MOVE
+from raftnow.raft.message import APPEND, ORDER
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.cluster import VirtualCluster, free_port
 

@@ -2,8 +2,9 @@
 
 import pytest
 
+from raftnow.firmware.admin import HOME
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import HOME, STALE
+from raftnow.raft.message import STALE
 from raftnow.tools.boards import status
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.home import Broker, Person, until

@@ -7,10 +7,11 @@ from hashlib import sha256
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.admin import ORDER_RUN
 from raftnow.firmware.programs.program_files import number_of
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import ORDER, ORDER_RUN, PIECE
+from raftnow.raft.message import ORDER, PIECE
 from raftnow.tools.boards.program import Program
 from raftnow.tools.boards.program import push as send
 from raftnow.tools.cli import programs

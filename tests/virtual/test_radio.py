@@ -9,8 +9,9 @@ from contextlib import contextmanager
 
 import pytest
 
+from raftnow.firmware.admin import COUNTS
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import COUNTS, EVERYONE, STALE
+from raftnow.raft.message import EVERYONE, STALE
 from raftnow.tools.build import modules
 from raftnow.tools.sim.air import airtime_us
 from rigs.virtual import airlink

@@ -2,14 +2,14 @@
 boards, firmware.programs.patches loads them."""
 
 from collections.abc import Callable
-from modulefinder import ModuleFinder
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnow.firmware.admin import FIRMWARE, ORDER_PATCH, ORDER_RESTART
 from raftnow.firmware.programs import patches
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import REFUSED
-from raftnow.raft.message import FIRMWARE, ORDER_PATCH, ORDER_RESTART, STALE
+from raftnow.raft.message import STALE
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.program import Program, pack, push
@@ -102,12 +102,19 @@ def make(hashes: bytes, root: Path = build.ROOT) -> Program:
 
 def needed_at_start(root: Path) -> set[str]:
     """The source files that boards load before a patch."""
-    finder = ModuleFinder([])
-    # The stubs of modulefinder lack the attributes __path__ and __file__ of its modules.
-    vars(finder.add_module("raftnow"))["__path__"] = [str(root)]
-    finder.run_script(str(root / "boot.py"))
-    files = [vars(module)["__file__"] for module in finder.modules.values()]
-    return {str(Path(file).relative_to(root)) for file in files if file}
+    needed = set()
+    pending = ["boot.py"]
+    while pending:
+        file = pending.pop()
+        if file in needed or not (root / file).is_file():
+            continue
+        needed.add(file)
+        for name in build.runtime_imports((root / file).read_text(encoding="utf-8")):
+            package, *parts = name.split(".")
+            while package == "raftnow" and parts:  # the module, and the packages that contain it
+                pending += ["/".join(parts) + ".py", "/".join(parts) + "/__init__.py"]
+                parts.pop()
+    return needed
 
 
 class _Board:

@@ -1,8 +1,9 @@
 """Shows how well the boards hear each other, how busy the channel is, and what to do."""
 
+from raftnow.firmware.admin import NEIGHBOURS
 from raftnow.firmware.radio.airtime import FARTHEST, airtime_us
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import NEIGHBOURS, STALE
+from raftnow.raft.message import STALE
 from raftnow.tools.boards import table
 from raftnow.tools.sim.rates import MBITS, RATES
 

@@ -7,9 +7,10 @@ The board with the newest log goes on alone, as the only member of a new generat
 import json
 from dataclasses import dataclass, replace
 
+from raftnow.firmware.admin import MEMBERS
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.auth import cluster_hash, title
-from raftnow.raft.message import MEMBERS, STALE, STATUS, VOTER
+from raftnow.raft.message import STALE, STATUS, VOTER
 from raftnow.tools.boards import BoardError
 
 LISTEN_S = 4  # all boards report twice in this time, and any election is over

@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
+from raftnow.firmware.admin import ORDER_MOVE, ORDER_REMOVE
+from raftnow.firmware.admin_names import ORDER_TEXTS
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.printing import say
-from raftnow.raft.message import ORDER_MOVE, ORDER_REMOVE
-from raftnow.raft.names import ORDER_TEXTS
 from raftnow.tools.boards.talk import Talk
 from raftnow.tools.cli.common import (
     ClusterFile,

@@ -6,10 +6,11 @@ from typing import Annotated
 
 import typer
 
+from raftnow.firmware.admin import ORDER_RUN, PROGRAM
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import say
 from raftnow.host_ui.client.programs import Running, complaint_texts
-from raftnow.raft.message import LINEARIZABLE, ORDER_RUN, PROGRAM, STALE, VOTER
+from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
 from raftnow.tools.boards.patch import look as look_at_firmware
 from raftnow.tools.boards.program import load
 from raftnow.tools.boards.program import push as send

@@ -12,19 +12,12 @@ from random import Random
 from struct import pack
 from typing import Any
 
+from raftnow.firmware.admin import ORDER_RUN
 from raftnow.firmware.programs.program_files import FREE_IN_PIECE, number_of
 from raftnow.host_ui.client.database import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
-from raftnow.raft.message import (
-    COMMITTED,
-    FIRST_PC,
-    LINEARIZABLE,
-    ORDER_RUN,
-    PIECE,
-    STALE,
-    Message,
-)
+from raftnow.raft.message import COMMITTED, FIRST_PC, LINEARIZABLE, PIECE, STALE, Message
 from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.board import RXBUF_BYTES, Board
 from raftnow.tools.sim.checks import Checks

@@ -35,6 +35,7 @@ only once."""
 from binascii import crc32
 from collections import Counter
 
+from raftnow.firmware import metadata
 from raftnow.host_ui.client.database import contents
 from raftnow.host_ui.model.judge import spell
 from raftnow.raft import membership
@@ -403,7 +404,7 @@ class Checks(SafetyChecks):
         self._digests.append(self._machine.digest())
         self._tables.append(crc32(self._sessions.snapshot()))
         self.counts["programs"] += entry[1] == SHARED
-        self._programs.add(self._sessions.shared[1])
+        self._programs.add(self._sessions.shared[metadata.APP])
         before = self._configurations[-1]
         is_change = entry[1] == CONFIGURATION
         self._configurations.append(membership.decode(entry[2]) if is_change else before)

@@ -6,10 +6,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from random import Random, SystemRandom
 
+from raftnow.firmware.admin import MEMBERS
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.model.linearizable import check
-from raftnow.raft.message import APPEND, COMMITTED, LINEARIZABLE, MEMBERS, STALE, VOTER
+from raftnow.raft.message import APPEND, COMMITTED, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.build import DATA, ROOT
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.soak.clients import Client, Notes, now_us

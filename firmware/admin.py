@@ -1,0 +1,37 @@
+"""The codes in admin requests (ORDER), polls (POLL) and their results.
+
+The core's codec encodes these frames, and does not know what the codes mean. `firmware.requests`
+handles them, and `firmware.admin_names` describes them.
+"""
+
+from raftnow.raft.message import const
+
+# What a POLL asks for.
+DATABASE = const(0)  # the state machine's snapshot
+MEMBERS = const(1)
+COUNTS = const(2)  # firmware.health.counts
+NEIGHBOURS = const(3)  # firmware.radio.neighbours
+WEAR = const(4)  # firmware.health.counts
+PROGRAM = const(5)  # firmware.programs.current
+HOME = const(6)  # firmware.home.gateway
+PIECES = const(7)  # the PIECE of program `request` that begins at `offset`
+FIRMWARE = const(8)  # which sources it was made from (firmware.programs.patches)
+
+# What an ORDER asks the leader to do.
+ORDER_TRANSFER = const(1)
+ORDER_REMOVE = const(2)
+ORDER_PROMOTE = const(3)
+ORDER_DEMOTE = const(4)
+ORDER_MOVE = const(5)
+ORDER_RUN = const(6)
+ORDER_FAILS = const(7)
+ORDER_PATCH = const(8)
+ORDER_SERVES = const(9)
+ORDER_RESTART = const(10)  # this one goes to any board
+
+# Why an ORDER or a FAULT was rejected. These share one range with the results in raft.message.
+NOT_A_VOTER = const(26)
+BAD_ORDER = const(27)
+BAD_CHANGE = const(29)
+NOT_NOW = const(30)
+NO_FAULTS = const(31)

@@ -1,0 +1,24 @@
+"""The real implementations conform to `raft.interfaces`.
+
+Nothing runs this. The type checker reads it, in `make lint` and in test_types.py, and rejects a
+`return` whose value lacks a method of the protocol or has it with another signature.
+"""
+
+from examples.lampplan import LampPlan
+from raftnow.firmware.faults import Faults
+from raftnow.firmware.radio import espnow
+from raftnow.firmware.storage.journal import Journal
+from raftnow.raft.database import Database
+from raftnow.raft.interfaces import Radio, StateMachine, Storage
+
+
+def state_machine(implementation: Database | LampPlan) -> StateMachine:
+    return implementation
+
+
+def storage(implementation: Journal) -> Storage:
+    return implementation
+
+
+def radio(implementation: espnow.Radio | Faults) -> Radio:
+    return implementation
