@@ -14,20 +14,20 @@ from multiprocessing import Pool
 from raftnow.firmware.storage.journal import Journal, Recovered
 from raftnow.firmware.storage.store import JournalDamaged
 from raftnow.raft.log import Log
-from raftnow.raft.message import COMMAND, NOOP, const
+from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot
 from raftnow.raft.wire import COMMAND_MAX
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_partly
 from raftnow.tools.sim.rng import Rng
 
 # The recorded events: (kind, number, bytes).
-_PROGRAM = const(1)
-_ERASE = const(2)
-_STATE = const(3)  # a new state: after a power cut, the board may find it or an earlier one
-_SYNCED = const(4)  # the newest state is synced: from now on, the board must find it
-_JUDGED = const(5)  # the power is cut only after this event: before it, the flash is filled
+_PROGRAM = 1
+_ERASE = 2
+_STATE = 3  # a new state: after a power cut, the board may find it or an earlier one
+_SYNCED = 4  # the newest state is synced: from now on, the board must find it
+_JUDGED = 5  # the power is cut only after this event: before it, the flash is filled
 NO_SNAPSHOT = Snapshot(0, 0, b"")
-_DAMAGES = const(6)  # at the end of a run, the flash is damaged in so many ways, one at a time
+_DAMAGES = 6  # at the end of a run, the flash is damaged in so many ways, one at a time
 _AGAIN = "make powercuts SEED=%d SEEDS=1"
 
 

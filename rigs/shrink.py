@@ -103,7 +103,7 @@ def boards_line(options):
     return " ".join(words + ["%s=%s" % pair for pair in (*options.items(), *settings.items())])
 
 
-def shrink(seed, boards=0, seconds=campaign.FAULTS_S, limit_s=LIMIT_S, say=None):
+def shrink(seed, boards=0, seconds: float = campaign.FAULTS_S, limit_s: float = LIMIT_S, say=None):
     """The text of a short scenario that breaks the same property as the run of `seed`.
 
     `limit_s`: stop trying after this time. Raises NotShrunk if the run breaks no property, or does

@@ -139,13 +139,13 @@ def failover(deaths=1000, boards=5, cases=_FAILOVERS):
         cluster = BenchCluster(boards, loss, loop=loop)
         leads, writes, split = [], [], 0
         for _ in range(deaths):
-            dead = cluster.world.leader()
+            dead = cluster.leader()
             term = cluster.world.boards[dead].raft.term
             cluster.world.crash(dead)
             last_us = cluster.last_us[dead]
             cluster.wait(cluster.world.leader)
             leads.append((cluster.world.now_us - last_us) / 1000)
-            split += cluster.world.boards[cluster.world.leader()].raft.term > term + 1
+            split += cluster.world.boards[cluster.leader()].raft.term > term + 1
             cluster.write(cluster.world.leader())
             writes.append((cluster.world.now_us - last_us) / 1000)
             cluster.world.restart(dead)
@@ -169,11 +169,11 @@ def hand_over(times=200, boards=5, losses=(0.0, 0.05)):
         cluster.warm_up()
         took_ms = {"stays": [], "leaves": []}
         for number in range(2 * times):
-            leader = cluster.world.leader()
+            leader = cluster.leader()
             writer = [me for me in cluster.world.boards if me != leader][number // 2 % (boards - 1)]
             leaves = number % 2
             if leaves:
-                cluster.world.boards[leader].driver.hand_over()
+                cluster.world.boards[leader].running.hand_over()
                 cluster.world.run(1)
             began_us = cluster.world.now_us
             cluster.write(writer)

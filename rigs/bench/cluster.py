@@ -87,6 +87,12 @@ class BenchCluster:
         world = self.world
         self.wait(lambda: world.leader() and world.checks.all_equal())
 
+    def leader(self) -> int:
+        """The id of the leader, which must exist."""
+        leader = self.world.leader()
+        assert leader is not None
+        return leader
+
     def rested(self):
         """Let time pass until all boards have erased the flash sectors that they need next."""
         self.wait(self.world.is_rested)
@@ -94,7 +100,7 @@ class BenchCluster:
     def tire(self):
         """Simulate a long load: no board has an erased flash sector left."""
         for board in self.world.alive():
-            store = board.driver.journal.store
+            store = board.running.journal.store
             for sector in range(store.sectors):
                 if store._uses[sector] == ringstore._READY:
                     store._use(sector, ringstore._DIRTY)

@@ -48,7 +48,7 @@ def bench(names=(), folder=FOLDER, console=None):
         text = "there is no benchmark '%s': choose from %s"
         raise ValueError(text % (unknown[0], ", ".join(BENCHMARKS)))
     console = console or Console(stderr=True)
-    result = {"ok": True}
+    result: dict[str, object] = {"ok": True}
     for name in names or BENCHMARKS:
         numbers = BENCHMARKS[name]()
         folder.mkdir(parents=True, exist_ok=True)

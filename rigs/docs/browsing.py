@@ -60,6 +60,7 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
     options = ["web", "--cluster", str(cluster_file), "--port", str(port)]
     command = [sys.executable, "-m", "raftnow", *options]
     with subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True) as process:
+        assert process.stderr is not None
         try:
             address = "http://localhost:%d" % port
             said = process.stderr.readline()
@@ -77,7 +78,7 @@ def leader(page: "Page", other_than: int = 0) -> int:
         arg=other_than or "none",
         timeout=WAIT_MS,
     )
-    return int(page.text_content("#title").split()[1])
+    return int(page.inner_text("#title").split()[1])
 
 
 def take(folder: pathlib.Path) -> None:

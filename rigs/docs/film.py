@@ -5,11 +5,10 @@ import pathlib
 
 from PIL import Image, ImageDraw, ImageFont, ImageQt
 from PyQt6.QtCore import QTimer
-from PyQt6.QtTest import QTest
 
 from raftnow.host_ui.window import theme
 from raftnow.tools.build import ROOT
-from rigs.docs.pictures import wait, window_of
+from rigs.docs.pictures import pause, wait, window_of
 
 NAME = "lamp.gif"
 PROGRAM = ROOT / "examples" / "lamp.py"
@@ -30,29 +29,30 @@ def shoot(path: pathlib.Path) -> None:
             boards = picture.scene.boards.values()
             return all(p["level"] for b in boards for p in b.parts if p["kind"] == "lamp")
 
-        QTest.qWait(3000)  # until all boards are heard
+        pause(3000)  # until all boards are heard
         leader = model.leader()
-        timer = QTimer(interval=FRAME_MS, timeout=lambda: shots.append((picture.grab(), words)))
-        timer.start()
+        timer = QTimer()
+        timer.timeout.connect(lambda: shots.append((picture.grab(), words)))
+        timer.start(FRAME_MS)
         words = "Board %d leads. All lamps are off." % leader
-        QTest.qWait(2000)
+        pause(2000)
         other = next(node for node in model.nodes() if node != leader)
         words = "Somebody presses the button of board %d." % other
         window.select(other)
         window.actions_by_name["press"].trigger()
         wait(lit, "all lamps")
-        QTest.qWait(2500)
+        pause(2500)
         words = "Board %d, the leader, loses its power." % leader
         window.faults.order("kill %d" % leader)
-        QTest.qWait(2000)
+        pause(2000)
         wait(lambda: model.leader() not in (None, leader), "the next leader")
         words = "Board %d leads now. The other lamps have stayed on." % model.leader()
-        QTest.qWait(3500)
+        pause(3500)
         timer.stop()
     size = shots[0][0].width(), shots[0][0].height() + HEIGHT  # later shots may be less high
     frames = [_frame(size, *shot) for shot in shots]
     colours = frames[len(frames) // 2].quantize(64)  # one palette: the file is a third as big
-    first, *others = [frame.quantize(palette=colours, dither=0) for frame in frames]
+    first, *others = [frame.quantize(palette=colours, dither=Image.Dither.NONE) for frame in frames]
     first.save(path, save_all=True, append_images=others, duration=FRAME_MS, loop=0)
 
 

@@ -8,7 +8,8 @@ from PyQt6.QtTest import QTest
 from PyQt6.QtWidgets import QApplication
 
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.window import theme
+from raftnow.host_ui.window import qt, theme
+from raftnow.host_ui.window.tour_banner import TourBanner
 from raftnow.host_ui.window.window import Window
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
@@ -43,12 +44,13 @@ def take(folder: pathlib.Path) -> None:
 def window_of(look=theme.DARK, size=SIZE, app=None):
     """Run a demo with the program `app`, and its window, during this `with` block. Begins when
     there is a leader."""
-    application = QApplication.instance() or QApplication(["raftnow demo"])
+    application = qt.application() if QApplication.instance() else QApplication(["raftnow demo"])
     application.setStyle("Fusion")
     program = {app.stem: app.read_bytes()} if app else {}
     with Demo(program=program, file=DATA / "pictures" / "cluster.toml") as demo:
         with Link.to(demo.cluster) as link:
             window = Window(link, "raftnow demo", look)
+            assert isinstance(window.guide, TourBanner)
             window.guide.stop()
             window.resize(*size)
             window.show()
@@ -63,9 +65,15 @@ def photograph(window, path):
     """Save a picture of the window, when it shows the newest state."""
     painted = window.picture.painted  # on a busy computer, texts appear a little later
     wait(lambda: window.picture.painted > painted + 15, "the newest state")
-    QTest.qWait(700)
+    pause(700)
     if not window.grab().save(str(path)):
         raise PictureError("could not save %s" % path)
+
+
+def pause(ms: int) -> None:
+    """Let the window run for `ms`."""
+    # PyQt's stubs declare all static functions of QTest as methods.
+    QTest.qWait(ms)  # pyright: ignore[reportCallIssue]
 
 
 def wait(condition, what):
@@ -73,7 +81,7 @@ def wait(condition, what):
     for _ in range(WAIT_MS // 20):
         if condition():
             return
-        QTest.qWait(20)
+        pause(20)
     raise PictureError("the demo took too long: waited for %s. Try again" % what)
 
 
@@ -83,10 +91,10 @@ def write(window, place, value):
     heard = [node for node in model.nodes() if not window.picture.is_gone(model.boards[node])]
     follower = next(node for node in heard if node != model.leader())
     for field, text in ((form.node, follower), (form.place, place), (form.value, value)):
-        QTest.mouseClick(field, Qt.MouseButton.LeftButton)
+        QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
         field.clear()
-        QTest.keyClicks(field, str(text))
-    QTest.keyClick(form.value, Qt.Key.Key_Return)
+        QTest.keyClicks(field, str(text))  # pyright: ignore[reportCallIssue]
+    QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
     wait(lambda: form.command.finished, "the outcome")
     if form.again.isVisible():
         form.again.click()
@@ -95,7 +103,7 @@ def write(window, place, value):
         raise PictureError(form.command.text)
     columns = [model.nodes().index(node) for node in heard]
     wait(lambda: {shown(window, place)[at] for at in columns} == {str(value)}, "all columns")
-    QTest.qWait(1200)
+    pause(1200)
 
 
 def a_leader_dies(window):

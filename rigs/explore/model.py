@@ -346,7 +346,7 @@ class _Judge(SafetyChecks):
     def __init__(self, cores):
         super().__init__()
         self._cores = cores
-        self._boards = ()
+        self._boards: tuple = ()
 
     def step(self, boards, me, before, leaders, committed):
         """Check board `me`, one of `boards`, after a step or a restart (then `before` is None).

@@ -21,7 +21,7 @@ BUDGET = {
 }
 
 
-def explore(states=1_500_000, seconds=600, budget=BUDGET, say=None):
+def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, say=None):
     """Explore until `states` are known, `seconds` are over, or no state is left. Returns a dict for
     JSON.
 
@@ -31,7 +31,8 @@ def explore(states=1_500_000, seconds=600, budget=BUDGET, say=None):
     say = say or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     root = Model(budget).initial()
-    came_by = {_key(root): None}  # key -> (key of the state before, action's number, outcome's)
+    # key -> (key of the state before, action's number, outcome's)
+    came_by: dict[int, tuple | None] = {_key(root): None}
     level = [root]
     known = depth = full = transitions = 0
     broken = None

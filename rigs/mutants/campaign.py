@@ -30,11 +30,13 @@ class Trial:
     @property
     def killed(self):
         """True if all killers have noticed the mutant."""
+        assert self.mutant is not None
         return self.hangs or all(killer in self.noticed for killer in self.mutant.killers)
 
     def line(self):
         """The result as text."""
         mutant = self.mutant
+        assert mutant is not None
         told = [
             "%s: %s" % (killer, self.noticed.get(killer, "DID NOT NOTICE"))
             for killer in mutant.killers

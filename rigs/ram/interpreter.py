@@ -19,6 +19,7 @@ from collections.abc import Callable
 import unicorn
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from unicorn import riscv_const as riscv
+from unicorn.unicorn import Uc, UcError
 
 from raftnow.tools import build
 from raftnow.tools.boards import ImageError, images
@@ -63,7 +64,7 @@ class OfficialInterpreter:
     def __init__(self, application: bytes, heap_bytes: int = 160 * 1024, clock_ms: int = 0) -> None:
         if functions.RELEASE not in application:
             raise ImageError("this is not MicroPython %s" % functions.RELEASE.decode())
-        self._cpu = unicorn.Uc(unicorn.UC_ARCH_RISCV, unicorn.UC_MODE_RISCV32)
+        self._cpu = Uc(unicorn.UC_ARCH_RISCV, unicorn.UC_MODE_RISCV32)
         self._cpu.ctl_set_tlb_mode(unicorn.UC_TLB_VIRTUAL)
         self._cpu.hook_add(unicorn.UC_HOOK_TLB_FILL, _on_new_page)
         self._blocks: set[int] = set()
@@ -92,7 +93,7 @@ class OfficialInterpreter:
             raise ProgramError(self._text())
         return self._text()
 
-    def put(self, at: int, data: bytes) -> None:
+    def put(self, at: int, data: bytes | bytearray) -> None:
         """Write data outside the heap. `at`: 0x20000000 to 0x3BFFFFFF. Programs read it with
         `uctypes.bytearray_at`."""
         self._write(at, data)
@@ -121,7 +122,7 @@ class OfficialInterpreter:
         why = "it took more than %g s" % limit_s
         try:
             cpu.emu_start(function, _RETURN)
-        except unicorn.UcError:
+        except UcError:
             why = "it needs something that only a chip has"
         finally:
             limit.cancel()
@@ -137,7 +138,7 @@ class OfficialInterpreter:
             self._cpu.mem_map(block * _BLOCK, _BLOCK)
         self._blocks |= blocks
 
-    def _write(self, address: int, data: bytes) -> None:
+    def _write(self, address: int, data: bytes | bytearray) -> None:
         self._map(address, len(data))
         self._cpu.mem_write(address, bytes(data))
 

@@ -113,6 +113,7 @@ class Simulation:
         self._traces = {me: Trace(board) for me, board in world.boards.items()}
         self._wait(lambda: world.leader() and world.checks.all_equal())
         leader = world.leader()
+        assert leader is not None
         follower = next(me for me in world.boards if me != leader)
         self.traces = {me: self._traces[me] for me in (leader, follower)}
         self._write(follower)  # this opens its session

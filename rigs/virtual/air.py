@@ -30,8 +30,10 @@ class VirtualAir:
             text=True,
             process_group=0,  # so Ctrl-C in the terminal does not end it
         )
+        assert self._process.stdin is not None and self._process.stdout is not None
+        self._requests, self._answers = self._process.stdin, self._process.stdout
         self.pid = self._process.pid
-        self.port = int(self._process.stdout.readline() or 0)
+        self.port = int(self._answers.readline() or 0)
         if not self.port:
             self.close()
             raise VirtualBoardError("the radio of the virtual boards did not start: try again")
@@ -40,8 +42,8 @@ class VirtualAir:
         """Call the method `name` of rigs.virtual.air_process.AirProcess or tools.sim.air.Air."""
         with self._lock:
             try:
-                print((name, args, keywords), file=self._process.stdin, flush=True)
-                result, error = ast.literal_eval(self._process.stdout.readline())
+                print((name, args, keywords), file=self._requests, flush=True)
+                result, error = ast.literal_eval(self._answers.readline())
             except (OSError, ValueError, SyntaxError):
                 raise VirtualBoardError("the radio of the virtual boards has ended") from None
         if error:
@@ -50,13 +52,13 @@ class VirtualAir:
 
     def close(self):
         """End the process, and all boards that it watches."""
-        self._process.stdin.close()
+        self._requests.close()
         try:
             self._process.wait(_END_S)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
-        self._process.stdout.close()
+        self._answers.close()
 
     def partition(self, groups: list[list[str]]):
         """Boards hear each other only within a group. A board may be in several groups, or in

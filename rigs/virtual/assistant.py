@@ -9,6 +9,7 @@ import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Callable
+from typing import Any
 
 from raftnow.tools.build import DATA
 from rigs.virtual.cluster import VirtualCluster
@@ -61,8 +62,8 @@ class HomeAssistant:
         self._process.terminate()
         self._process.wait()
 
-    def ask(self, path: str, form: dict | None = None, **values) -> dict | list:
-        """Ask its API; with `values` or a `form`, it is a POST. Returns the answer."""
+    def ask(self, path: str, form: dict | None = None, **values) -> Any:
+        """Ask its API; with `values` or a `form`, it is a POST. Returns the answer's JSON."""
         data, head = None, {}
         if form:
             data = urllib.parse.urlencode(form).encode()
@@ -85,7 +86,7 @@ class HomeAssistant:
     def _begin(self, broker):
         """Do what a person does at the first start."""
         person = {"name": USER, "username": USER, "password": USER, "language": "en"}
-        code = self.ask("api/onboarding/users", client_id=URL, **person)["auth_code"]
+        code = self.ask("api/onboarding/users", None, client_id=URL, **person)["auth_code"]
         form = {"grant_type": "authorization_code", "code": code, "client_id": URL}
         self._token = self.ask("auth/token", form)["access_token"]
         for step in ("core_config", "analytics"):

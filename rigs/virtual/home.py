@@ -165,7 +165,16 @@ class _Log:
             for index in sorted(self._entries)
             for one in self._entries[index][1]
         ]
-        return [values[0] for what, where, values in commands if (what, where) == ("set", place)]
+        intact = [command for command in commands if command is not None]
+        assert intact == commands, "a command in the log is damaged"
+        return [values[0] for what, where, values in intact if (what, where) == ("set", place)]
+
+
+def _active_gateway(link: Link, leader: int) -> int:
+    """The node that is connected to the broker, according to `leader`."""
+    status = link.read(leader, WAIT_S, STALE, HOME).values_as(tuple)
+    assert status is not None
+    return status[0]
 
 
 def serve(deaths: int, say: Callable[[str], None] = print) -> dict:
@@ -197,7 +206,7 @@ def serve(deaths: int, say: Callable[[str], None] = print) -> dict:
             go_on(REST_S)
             for death in range(1, deaths + 1):
                 leader = link.wait_leader(WAIT_S)
-                server = link.read(leader, WAIT_S, STALE, HOME).values[0]
+                server = _active_gateway(link, leader)
                 how = "alone" if death % 4 else "with the leader"
                 term, served = log.term, len(person.told["online"])
                 began = time.monotonic()
@@ -306,7 +315,7 @@ def trouble(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -
                     presser.go_on(seconds)
                     demo.boards.move_router(channel)
                     took.append(presser.wait_served(presser.press))
-                servers.append(link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, HOME).values[0])
+                servers.append(_active_gateway(link, link.wait_leader(WAIT_S)))
                 told = "board %d serves %.1f s later, in term %d"
                 say(told % (servers[-1], took[-1], log.term))
                 presser.go_on(REST_S)

@@ -50,9 +50,9 @@ class Board:
         self._directory = directory
         self._air = air
         self._router = router
-        self._messages = None  # pipe with the messages of the fake chip
+        self._messages = -1  # file descriptor of the pipe with the messages of the fake chip
         self._unread = b""  # the incomplete last message
-        self._terminal = None  # the terminal that its MicroPython uses
+        self._terminal = -1  # file descriptor of the terminal that its MicroPython uses
         self._can_interrupt = False  # True if Ctrl-C interrupts its program
         self._is_raw = False  # True if the prompt is in raw mode; a soft reset does not change it
         self._wlan = None  # the state of Wi-Fi, which a soft reset does not change
@@ -157,6 +157,7 @@ class Board:
         A chip raises it between two instructions of the program. Here, it may come while
         MicroPython has locked its heap: then the board never answers again. That cannot happen
         while it sleeps."""
+        assert self.process is not None
         sleeps, used_s = _work(self.process.pid)
         end_s = used_s + wait_s
         while self._runs() and not sleeps and used_s < end_s:

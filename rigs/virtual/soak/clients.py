@@ -144,7 +144,7 @@ class Client:
 
     def _insists(self):
         """Send the same change to another board, with the same number. False if it is finished."""
-        if self._change is None or self._asked.state != UNSURE:
+        if self._change is None or self._asked is None or self._asked.state != UNSURE:
             return False
         if self._tries == TRIES or self._random.random() > PATIENCE:
             return False

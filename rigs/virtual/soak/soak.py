@@ -27,7 +27,7 @@ TURN_S = 0.01
 # Writing and erasing flash takes some time, so that the power is also cut meanwhile. But it is
 # faster than a real flash: if two boards lead by mistake, it is only for a moment, and writes must
 # fit into it.
-FLASH = {"program_us": 200, "erase_us": 4000}
+FLASH: dict = {"program_us": 200, "erase_us": 4000}
 # Removed and demoted boards vote again before the next faults.
 SETTINGS = {"promote_ms": 2000}
 
