@@ -214,7 +214,7 @@ class Recovered:
     `term`, `vote`, `epoch`; `snapshot` or None; `entries` after it, each (term, kind, data)."""
 
     def __init__(self):
-        self.identity = None
+        self.identity: tuple | None = None
         self.term = 0
         self.vote = NOBODY
         self.epoch = 0

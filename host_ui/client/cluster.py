@@ -91,7 +91,7 @@ class Cluster:
     @classmethod
     def create(cls, name: str, nodes: Iterable[int], **settings) -> "Cluster":
         """A new cluster with a fresh random key."""
-        return cls(name, secrets.token_bytes(32), nodes, **settings)
+        return cls(name, secrets.token_bytes(32), list(nodes), **settings)
 
     @classmethod
     def load(cls, path: str | os.PathLike = PATH) -> "Cluster":

@@ -8,7 +8,7 @@ import inspect
 import json
 import re
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from raftnow.firmware.config import ConfigError, parse_secret
 from raftnow.raft.settings import Settings
@@ -53,6 +53,7 @@ _BOARD = _Table(
 )
 _TABLES = (_TOP, _SETTINGS, _HOME, _BOARD)
 
+_T = TypeVar("_T")
 _TYPE_NAMES = {
     str: "a string in quotes",
     int: "an integer, without quotes",
@@ -109,16 +110,16 @@ def _check_table(values: dict[str, Any], table: _Table) -> None:
             raise ConfigError("%r is missing: write it %s" % (name, table.where))
 
 
-def _check_type(what: str, value: object, expected: type) -> None:
+def _check_type(what: str, value: object, expected: type[_T]) -> _T:
     if type(value) is not expected:  # not isinstance(): a bool is an int
         raise ConfigError("%s must be %s" % (what, _TYPE_NAMES[expected]))
+    return value
 
 
 def _check_options(key: str, options: object) -> None:
     """The options of an entity go to Home Assistant as JSON, which has fewer types than TOML."""
     what = "%r in [home.things]" % key
-    _check_type(what, options, dict)
-    for name, value in options.items():
+    for name, value in _check_type(what, options, dict).items():
         try:
             json.dumps(value, allow_nan=False)
         except (TypeError, ValueError):

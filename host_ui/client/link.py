@@ -428,9 +428,10 @@ class Link:
         Raises LinkError if there is no leader, or it does not answer.
         """
         reading = self.read(self.wait_leader(LEADER_S), MEMBERS_S, part=MEMBERS)
-        if reading.values is None:
+        members = reading.values_as(tuple)
+        if members is None:
             raise LinkError("the members could not be read: " + reading.reason)
-        return {member: role for member, _, role, _ in reading.values}
+        return {member: role for member, _, role, _ in members}
 
     def present(self) -> list[int]:
         """Ids of the voters and learners. Raises LinkError, as `members` does."""

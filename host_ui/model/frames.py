@@ -67,7 +67,7 @@ def fields(heard: HeardFrame) -> dict[str, object]:
         entries = message.entries
         found["entry"] = [message.prev_index + 1 + at for at in range(len(entries))]
         found["entries"] = " ".join("%d:%d:%s" % (t, k, data.hex()) for t, k, data in entries)
-        found["changes"] = "; ".join(entry_text(*entry) for _, *entry in entries)
+        found["changes"] = "; ".join(entry_text(kind, data) for _, kind, data in entries)
     elif message.type in WITH_BYTES:
         found["data"] = message.data.hex()
     return found
@@ -142,8 +142,8 @@ def explained(heard: HeardFrame) -> Iterator[tuple[str, str, str]]:
     for name, _, meaning in (HEADER_FIELDS[1], *HEADER_FIELDS[3:], *FIELDS[message.type]):
         yield name, _said(message, name), meaning
     if message.type in WITH_ENTRIES:
-        for index, (term, *entry) in enumerate(message.entries, message.prev_index + 1):
-            yield "entry %d" % index, entry_text(*entry), "of term %d" % term
+        for index, (term, kind, data) in enumerate(message.entries, message.prev_index + 1):
+            yield "entry %d" % index, entry_text(kind, data), "of term %d" % term
     elif message.type in WITH_BYTES:
         yield "data", message.data.hex(" "), "%d bytes" % len(message.data)
 

@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private
+from raftnow.raft.auth import KeyRing
 from raftnow.raft.message import Message
 from raftnow.raft.wire import Codec
 
@@ -107,16 +108,17 @@ class Unpacker:
         return item
 
 
-class _Trusted:
+class _Trusted(KeyRing):
     """Replaces a key ring: frames were already checked and decrypted when they were heard."""
 
-    key_number = 0
+    def __init__(self):
+        self.key_number = 0  # and no keys
 
     def has(self, key_number):
         return True
 
     def open(self, frame, end, key_number):
-        return frame
+        return bytearray(frame)
 
 
 class Writer:

@@ -69,7 +69,7 @@ class Lanes(QWidget):
         high = (self.height() - FOOT) / max(1, len(self._roles.lanes))
         return place * high, min(high, 26.0)
 
-    def segments(self, node: int) -> Iterator[tuple[int, int, int | None, int | None]]:
+    def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
         """Yield (from ms, to ms, role, term) for the lane of a board."""
         lane, (first_ms, last_ms) = list(self._roles.lanes[node]), self._window()
         ends = [change[0] for change in lane[1:]] + [max(last_ms, lane[-1][0])]

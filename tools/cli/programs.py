@@ -89,7 +89,7 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
         found = look(link, members)
         if _runs_another_app(link, found, number):
             _fail_as_replaced(found, number)
-        is_well = all(found[node] and found[node].runs == number for node in expected)
+        is_well = all((report := found[node]) and report.runs == number for node in expected)
         is_well = is_well and not any(told and told.error for told in found.values())
         if is_well:
             break
@@ -102,7 +102,7 @@ def _runs_another_app(link: Link, found: dict[int, Running | None], number: int)
     an old number, so its answer is confirmed by a linearizable read."""
     for node, report in found.items():
         if report and report.shall_run != number:
-            confirmed = link.read(node, ANSWER_S, LINEARIZABLE, PROGRAM).values
+            confirmed = link.read(node, ANSWER_S, LINEARIZABLE, PROGRAM).values_as(Running)
             if confirmed:
                 return confirmed.shall_run != number
     return False

@@ -65,8 +65,14 @@ class SimulatedPlatform(Platform):
         self._is_boot = True
         self._own: dict[str, bytes] = {}  # the node's own app when the runner was made
         self._sources: dict[str, bytes] = {}
-        self._loop: Loop | None = None
-        self._modules: Modules | None = None
+        self._loop: Loop  # set by open(), like the next one
+        self._modules: Modules
+
+    @property
+    def _chip(self) -> FakeChip:
+        """The chip, between open() and close()."""
+        assert self.chip is not None
+        return self.chip
 
     def parts(self) -> list[dict]:
         """The lamps, buttons and the like at the pins that the program uses, by pin."""
@@ -87,6 +93,7 @@ class SimulatedPlatform(Platform):
         if not runner.supervise():
             runner.finish()
             return
+        assert runner.run is not None
         try:
             self._run_tasks(runner.run)
         except Unstoppable:
@@ -94,8 +101,8 @@ class SimulatedPlatform(Platform):
         except Reset:
             self._board.world.reset_after_crash(self._board.id, "after machine.reset()")
         else:
-            if self.chip.held_us:
-                self._board.world.stall(self._board.id, self.chip.held_us / 1000)
+            if self._chip.held_us:
+                self._board.world.stall(self._board.id, self._chip.held_us / 1000)
 
     def power_off(self) -> None:
         """Drop the app without running any more of its code."""
@@ -127,13 +134,13 @@ class SimulatedPlatform(Platform):
                 self._loop.turn()
             except BaseException as error:  # from a callback, or from the handler of a pin or timer
                 run.fail(error, self.classify(error))
-        if self.chip.interrupts:
+        if self._chip.interrupts:
             run.fail(Blocked(), BLOCKED)  # the app may have caught it
 
     @contextlib.contextmanager
     def _counting_lines(self):
         before = sys.gettrace()
-        self.chip.begin_turn(self._modules.names)
+        self._chip.begin_turn(self._modules.names)
         try:
             yield
         finally:
@@ -159,8 +166,12 @@ class SimulatedPlatform(Platform):
             if not task.cancelled() and task._log_traceback:  # no other task has awaited it
                 run.fail(task.exception())
 
+        def on_error(loop, context):
+            if "exception" in context:
+                run.fail(context["exception"])
+
         loop.set_task_factory(task_factory)
-        loop.set_exception_handler(lambda loop, context: run.fail(context.get("exception")))
+        loop.set_exception_handler(on_error)
         self.chip = FakeChip(
             board.mac,
             board.hands,
@@ -174,7 +185,7 @@ class SimulatedPlatform(Platform):
     def close(self) -> bool:
         # CPython would run the `finally` blocks of leftover tasks when it collects them. A board
         # never does, so they are unwound now, on a halted chip.
-        self.chip.halted = GeneratorExit
+        self._chip.halted = GeneratorExit
         with self._counting_lines(), contextlib.suppress(BaseException):
             self._loop.turn()
         self._loop.close()
@@ -190,7 +201,7 @@ class SimulatedPlatform(Platform):
     def classify(self, error: BaseException) -> str | None:
         if isinstance(error, Reset):
             raise error
-        self.chip.resume_counting()
+        self._chip.resume_counting()
         return BLOCKED if isinstance(error, Blocked) else None
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:

@@ -46,7 +46,7 @@ class LiveBoard(Board):
             from raftnow.firmware.home.gateway import Gateway
             from raftnow.tools.demo.home import Router
 
-            self.driver.use_gateway(Gateway(self.driver, self.config.home, Router(self)))
+            self.running.use_gateway(Gateway(self.running, self.config.home, Router(self)))
 
     def run_program(self, driver):
         """Run the program for a moment, and the connection to the home's broker."""
@@ -101,6 +101,7 @@ class LiveWorld(World):
     that are different from the others."""
 
     checks_class = Unchecked
+    boards: dict[int, LiveBoard]
 
     def __init__(
         self,
@@ -153,8 +154,8 @@ class LiveWorld(World):
 
     def _run_programs(self, _=None):
         self.at(self.now_us + 1000 * TURN_MS, self._run_programs, None)
-        for board in self.alive():
-            if board.busy_until_us <= self.now_us:
+        for board in list(self.boards.values()):
+            if board.alive and board.busy_until_us <= self.now_us:
                 board.wake_up(self.now_us)
                 board.run_program(board.driver)
                 if board.alive:  # the app may have restarted the node, or put it to sleep

@@ -275,7 +275,7 @@ class Actions:
         for board in self.alive():
             for message.offset in range(0, len(image), FREE_IN_PIECE):
                 message.data = image[message.offset : message.offset + FREE_IN_PIECE]
-                board.driver.programs.deployment().on_piece(message)
+                board.programs.deployment().on_piece(message)
             self._wake(board)
         self._run_program((message.digest, self.now_us + _PATIENCE_US))
 
@@ -283,7 +283,7 @@ class Actions:
         number, until_us = order
 
         def give(raft):
-            self.boards[raft.me].driver.programs.order(ORDER_RUN, number)
+            self.boards[raft.me].programs.order(ORDER_RUN, number)
 
         if not self._order(give) and self.now_us < until_us:
             self.at(self.now_us + _AGAIN_US, self._run_program, order)

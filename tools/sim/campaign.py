@@ -64,7 +64,7 @@ def prepare(
     return world, Faults(world, seconds, only)
 
 
-def broken_in(world: World, play: Callable[[], None]) -> Violation | None:
+def broken_in(world: World, play: Callable[[], object]) -> Violation | None:
     """Call `play()`; return the Violation that it raises, or None. Any other exception is a
     violation, too, except for RecordingError."""
     try:

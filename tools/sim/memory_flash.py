@@ -7,7 +7,13 @@ PowerCut is raised, and from then on nothing changes any more.
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from typing import Protocol
+
+    class OperationLog(Protocol):
+        """Gets each operation: (address, the data to write, or None to erase the sector)."""
+
+        def append(self, operation: tuple, /) -> object: ...
+
 
 SECTOR = 4096
 BURST = 64  # bytes that ESP-IDF writes at a time
@@ -35,7 +41,7 @@ class MemoryFlash:
         self.is_off = False
         self.bad = set()
         self.unreadable = set()
-        self.log: Callable | None = None
+        self.log: OperationLog | None = None
         self.weak = {}
         self._rng = rng
 

@@ -181,7 +181,7 @@ class World(Actions):
         """Call `change(core)` on board `me`, then let the board run."""
         board = self.boards[me]
         board.raft.note_time(board.local_ms(self.now_us))
-        board.driver.touched = True
+        board.running.touched = True
         change(board.raft)
         self._wake(board)
 
