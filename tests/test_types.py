@@ -1,9 +1,9 @@
-"""Board code uses only what MicroPython on the ESP32 has, according to its type stubs."""
+"""Both configurations of the type checker find errors. `make lint` runs them on the real code."""
 
 import json
+import shutil
 import subprocess
 import sys
-import tomllib
 
 import pytest
 
@@ -11,38 +11,57 @@ from raftnow.tools.build import ROOT
 
 pytestmark = pytest.mark.slow
 
-STUBS = ROOT / "build" / "stubs"
-WRONG = """\
+WRONG_ON_A_BOARD = """\
 import espnow, esp32, machine, os, time
-time.monotonic()
-os.path.join("a", "b")
-machine.rest()
-machine.WDT(timeot=5)
-espnow.ESPNow().add_peer(b"x", chanel=3)
-esp32.NVS("x").get_i32("a", 3)
-esp32.Partition("x").write(1, b"")
-[1].sorted()
+time.monotonic()  # error
+os.path.join("a", "b")  # error
+machine.rest()  # error
+machine.WDT(timeot=5)  # error
+espnow.ESPNow().add_peer(b"x", chanel=3)  # error
+esp32.NVS("x").get_i32("a", 3)  # error
+esp32.Partition("x").write(1, b"")  # error
+[1].sorted()  # error
 machine.WDT(timeout=5).feed()
 """
-WRONG_LINES = {2, 3, 4, 5, 6, 7, 8, 9}
+WRONG_ON_A_HOST = """\
+import re, time
+import espnow  # error
+time.ticks_ms()  # error
+re.search("a", "b").group()  # error
+count: int = "1"  # error
+time.sleep("1")  # type: ignore  # error
+time.monotonic()
+"""
 
 
-def check(folder):
-    command = [sys.executable, "-m", "basedpyright", "--project", folder, "--outputjson"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
-    return json.loads(done.stdout)
+def assert_marked_lines_are_found(clone, config, folders, source):
+    """Check a copy of the repository's layout that has `source` in each of `folders`."""
+    for link in (ROOT / "raftnow").iterdir():
+        if link.is_symlink():
+            (clone / link.name).mkdir()
+            (clone / "raftnow").mkdir(exist_ok=True)
+            (clone / "raftnow" / link.name).symlink_to(link.readlink())
+    (clone / "build").mkdir()
+    (clone / "build" / "stubs").symlink_to(ROOT / "build" / "stubs")
+    (clone / "boot.py").touch()
+    shutil.copy(ROOT / config, clone)
+    for folder in folders:
+        (clone / folder).mkdir(exist_ok=True)
+        (clone / folder / "wrong.py").write_text(source)
+
+    command = [sys.executable, "-m", "basedpyright", "--project", clone / config, "--outputjson"]
+    report = json.loads(subprocess.run(command, capture_output=True, text=True).stdout)
+
+    found = {(one["file"], one["range"]["start"]["line"]) for one in report["generalDiagnostics"]}
+    marked = [number for number, line in enumerate(source.split("\n")) if line.endswith("# error")]
+    assert found == {(str(clone / one / "wrong.py"), line) for one in folders for line in marked}
 
 
-def test_board_code_agrees_with_the_stubs():
-    found = check(ROOT)
-    wrong = ["%(file)s: %(message)s" % each for each in found["generalDiagnostics"]]
-    assert wrong == [] and found["summary"]["filesAnalyzed"] > 30
+def test_board_code_is_checked_against_micropython(tmp_path):
+    folders = ["raftnow/raft", "raftnow/firmware", "raftnow/collector", "examples"]
+    assert_marked_lines_are_found(tmp_path, "pyproject.toml", folders, WRONG_ON_A_BOARD)
 
 
-def test_functions_that_a_board_does_not_have_are_found(tmp_path):
-    options = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pyright"]
-    options.update(include=["wrong.py"], typeshedPath=str(STUBS), extraPaths=[str(STUBS)])
-    (tmp_path / "pyrightconfig.json").write_text(json.dumps(options))
-    (tmp_path / "wrong.py").write_text(WRONG)
-    found = check(tmp_path)["generalDiagnostics"]
-    assert {each["range"]["start"]["line"] + 1 for each in found} == WRONG_LINES
+def test_host_code_is_checked_against_cpython(tmp_path):
+    folders = ["raftnow", "raftnow/host_ui", "raftnow/tools", "rigs"]
+    assert_marked_lines_are_found(tmp_path, "pyright-host.json", folders, WRONG_ON_A_HOST)
