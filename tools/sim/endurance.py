@@ -24,6 +24,7 @@ _PAUSE_MAX_MS = 10_000  # between two rounds
 _RECOVERY_MS = 3000
 _FLOOD_MS = 3000
 _HELLOS_MAX = 8  # per node and second during a flood: the rate limit, its burst, real handshakes
+_HANDSHAKES_MS = 1000  # after a node has begun an epoch
 _COLLECTOR_MS = 2000
 _CHANGE_MS = 100  # enough to commit a membership change
 
@@ -158,6 +159,9 @@ class Endurance:
         flood(world, self._random, _FLOOD_MS, self._random.choice((10, 100)))
         world.run(_FLOOD_MS)
         hellos = world.checks.counts["hellos"] - before
+        epoch_ages_ms = [board.driver.codec.clock(board.clock_ms()) for board in world.alive()]
+        if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
+            return  # a new epoch needs a handshake with every peer
         if hellos > _HELLOS_MAX * len(world.boards) * _FLOOD_MS / 1000:
             facts = "recordings have caused %d Hellos within %d ms" % (hellos, _FLOOD_MS)
             raise world.violation("airtime", facts)
