@@ -11,8 +11,8 @@ import tracemalloc
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from raftnow.firmware.examples import lampplan
 
+from examples import lampplan
 from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
 from raftnow.firmware.admin import MEMBERS

@@ -1,7 +1,6 @@
 """The state machine of examples/lampplan.py keeps to the rules of docs/inside.md."""
 
-from raftnow.firmware.examples.lampplan import FORGET, TIMES_MAX, LampPlan, set_command
-
+from examples.lampplan import FORGET, TIMES_MAX, LampPlan, set_command
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL
 from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.table import Table, raises

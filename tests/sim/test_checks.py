@@ -3,6 +3,7 @@
 Each test breaks the core with a few lines, as real systems had it (docs/protocol.md lists the
 rules), and names the property that must catch it."""
 
+import subprocess
 from functools import partial
 from multiprocessing.pool import ThreadPool
 
@@ -33,6 +34,7 @@ from raftnow.raft.message import (
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.sessions import Sessions
 from raftnow.raft.state import State
+from raftnow.tools.build import ROOT
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.campaign import fuzz
 from raftnow.tools.sim.checks import Checks, Violation
@@ -360,8 +362,9 @@ def test_a_violation_says_how_to_see_it_again(monkeypatch, capsys):
     assert not fuzzed["ok"] and fuzzed["violation"]["seed"] == 7
     assert fuzzed["violation"]["property"] == "liveness"
     assert fuzzed["violation"]["replay"] in capsys.readouterr().err
-    raftnow, *words = fuzzed["violation"]["replay"].split()
-    assert raftnow == "build/venv/bin/raftnow"
+    make, *arguments = fuzzed["violation"]["replay"].split()
+    recipe = subprocess.check_output([make, "--dry-run", *arguments], cwd=ROOT, text=True)
+    words = recipe.rpartition("-m rigs ")[2].partition("\n")[0].split()
     assert printed(1, *words)["violation"] == fuzzed["violation"]
 
 

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 from raftnow.raft import core, election, replication
 from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBODY, VOTE_REQUEST
 from raftnow.raft.wire import FREE_IN_APPEND
-from raftnow.tools.cli import main as cli
+from rigs import __main__ as rigs
 from rigs.explore import model
 from rigs.explore.model import Model, dump, load
 from rigs.explore.search import explore
@@ -149,7 +149,7 @@ def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
 
 
 def test_what_the_command_line_prints():
-    done = CliRunner().invoke(cli.app, ["explore", "--states", "2000"])
+    done = CliRunner().invoke(rigs.group, ["explore", "--states", "2000"])
     printed = json.loads(done.stdout.splitlines()[-1])
     assert done.exit_code == 0 and printed["ok"] and printed["states"] >= 2000
     assert printed["depth"] >= 3 and set(printed) >= {"transitions", "seconds"}

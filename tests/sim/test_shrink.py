@@ -9,6 +9,7 @@ from raftnow.tools.cli import main as cli
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.scenario import Scenario, ScenarioError
 from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
+from rigs import __main__ as rigs
 from rigs.shrink import NotShrunk, boards_line, shrink
 
 BOARDS, SECONDS = 3, 5
@@ -31,7 +32,8 @@ def first_broken():
 
 
 def raftnow(*words):
-    return CliRunner().invoke(cli.app, [str(word) for word in words])
+    commands = rigs.group if words[0] == "shrink" else cli.app
+    return CliRunner().invoke(commands, [str(word) for word in words])
 
 
 def played(text, tmp_path):

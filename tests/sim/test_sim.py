@@ -18,11 +18,11 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli import main as cli
 from raftnow.tools.sim import board as board_module
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.campaign import fuzz, run
 from raftnow.tools.sim.world import World
+from rigs import __main__ as rigs
 from rigs.bench.cluster import BenchCluster
 
 
@@ -74,7 +74,7 @@ def test_no_violation(boards, runs):
 
 def printed(code, *words):
     """Run a command, which must end with `code`; returns its last line, as JSON."""
-    result = CliRunner().invoke(cli.app, words)
+    result = CliRunner().invoke(rigs.group, words)
     assert result.exit_code == code, result.output
     return json.loads(result.stdout.splitlines()[-1])
 

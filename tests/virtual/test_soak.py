@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 from raftnow.host_ui.client.faults import ORDERS
 from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE, Command, Reading
 from raftnow.raft.message import COMMITTED, MISMATCH, REJECTED, STALE, UNKNOWN
-from raftnow.tools.cli import main as cli
+from rigs import __main__ as rigs
 from rigs.virtual.soak import soak
 from rigs.virtual.soak.clients import Notes
 from rigs.virtual.soak.nemesis import FAULTS, schedule
@@ -25,7 +25,7 @@ def test_a_short_soak(monkeypatch):
     events = [*POWER_CUT, *((5.0 + 0.1 * n, fault) for n, fault in enumerate(faults))]
     monkeypatch.setattr(soak, "schedule", lambda *_: events)
     words = ["soak", "--minutes", "0.12", "--seed", "1", "--boards", "3"]
-    ended = CliRunner().invoke(cli.app, words)
+    ended = CliRunner().invoke(rigs.group, words)
     result = json.loads(ended.stdout.strip().split("\n")[-1])
     assert ended.exit_code == 0 and result["ok"], (result, ended.stderr)
     assert result["changes_committed"] > 10 and result["leader_changes"] > 0
