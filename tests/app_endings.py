@@ -53,18 +53,35 @@ async def main(cluster):
         print("FINALLY is not enough: main has continued")
     finally:
         print("FINALLY main")
+
+async def block_with_helper():
+    helper = asyncio.create_task(asyncio.Event().wait())
+    try:
+        time.sleep(20)
+    finally:  # the interrupt continues after this block, in a later turn
+        helper.cancel()
+        try:
+            await helper
+        except asyncio.CancelledError:
+            pass
 """
 TASKS = sorted("sleep event write outer inner gather gathered slow stubborn trigger main".split())
 _BLOCKED = "blocked this board for a second and was stopped: use await asyncio.sleep"
 # {name: (the statement that ends the app, what the node reports)}
 ENDINGS = {
     "raises": ("raise ValueError('dark')", "app.py line 32: ValueError: dark"),
+    "raises Ctrl-C": ("raise KeyboardInterrupt('dark')", "app.py line 32: KeyboardInterrupt: dark"),
     "exits": ("sys.exit()", "app.py has ended"),
     "sleeps": ("time.sleep(20)", "app.py line 32 " + _BLOCKED),
     "computes": ("block()", "app.py line 27 " + _BLOCKED),
+    "blocks, then awaits": ("await block_with_helper()", _BLOCKED),
     "callback blocks": (
         "cluster.on_change(block); await cluster.add(0, 1)",
         "app.py line 27 " + _BLOCKED,
+    ),
+    "light sleep": (
+        "import machine; machine.lightsleep()",
+        "app.py line 32: RuntimeError: this would switch off the radio",
     ),
     "deep sleep": (
         "import machine; machine.deepsleep(60000)",

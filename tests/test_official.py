@@ -103,3 +103,55 @@ def test_a_board_that_has_only_the_image_says_what_to_do():
     modules = {"inisetup.py": BLANK.encode(), "flashbdev.py": FLASHBDEV, "start.py": start}
     with OfficialInterpreter(with_firmware(modules)) as python:
         assert "in no cluster yet" in python.run("start")
+
+
+def run_source(source: str) -> list[str]:
+    """Run `source` beside the firmware; returns the lines that it prints."""
+    with OfficialInterpreter(with_firmware({"start.py": source.encode()})) as python:
+        return python.run("start").splitlines()
+
+
+POWERS_DOWN = """
+import machine
+from raftnow.firmware.programs.board_runner import BoardPlatform
+from raftnow.firmware.programs.runner import Run
+
+class Driver:
+    raft = None
+    machine = type("StateMachine", (), {})()
+
+BoardPlatform.open(None, Run(Driver, None))
+for module in ("machine", "umachine"):
+    for name in ("deepsleep", "lightsleep", "sleep", "bootloader"):
+        try:
+            getattr(__import__(module), name)()
+        except BaseException as error:
+            print(name, type(error).__name__)
+"""
+
+
+def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
+    """The runner replaces them, which only works while `machine` is a Python module."""
+    rejected = [name + " RuntimeError" for name in ("lightsleep", "sleep", "bootloader")]
+    assert run_source(POWERS_DOWN) == 2 * ["deepsleep _SleepRequest", *rejected]
+
+
+INTERRUPTS = """
+import micropython
+from raftnow.firmware.programs import stopper
+
+micropython.kbd_intr(3)
+try:
+    stopper.send_ctrl_c()
+    while True:
+        pass
+except KeyboardInterrupt as error:
+    print(stopper.is_ctrl_c(error), stopper.is_ctrl_c(KeyboardInterrupt()))
+micropython.kbd_intr(-1)
+print(stopper.is_ctrl_c(KeyboardInterrupt()))
+"""
+
+
+def test_ctrl_c_differs_from_a_keyboard_interrupt_that_an_app_raises():
+    """Also if the app has disabled Ctrl-C, as one that reads binary data from USB does."""
+    assert run_source(INTERRUPTS) == ["True False", "False"]

@@ -14,7 +14,7 @@ import machine
 
 from raftnow.firmware.health import supervisor
 from raftnow.firmware.programs import stopper
-from raftnow.firmware.programs.runner import GREEDY, Platform, Run, Runner
+from raftnow.firmware.programs.runner import GREEDY, POWER_FUNCTIONS, Platform, Run, Runner
 from raftnow.raft.message import const
 
 _SLOW_MS = const(100)  # two heartbeats: if the program runs longer without `await`, it is warned
@@ -23,7 +23,7 @@ _OURS = ("asyncio", "raftnow")  # modules that stay loaded
 
 # The originals of the functions that are replaced while an app runs.
 _create_task = asyncio.create_task
-_deepsleep = machine.deepsleep
+_power_functions = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
 
 class BoardPlatform(Platform):
@@ -67,14 +67,14 @@ class BoardPlatform(Platform):
                     asyncio.get_event_loop().run_until_complete(_create_task(turns))
                     return
                 except BaseException as error:  # from a callback, or an interrupt between tasks
-                    if not (watch.is_running or isinstance(error, KeyboardInterrupt)):
-                        raise  # an error of the node
+                    if not (watch.is_running or watch.is_interrupting):
+                        raise  # an error of the node, or a person's Ctrl-C
                     run.fail(error, self.classify(error))
                     watch.ends()
                     turns.close()
         finally:
             watch.close()
-            _replace(_create_task, _deepsleep)
+            _replace(_create_task, _power_functions)
 
     async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task is not one of the app's."""
@@ -113,7 +113,7 @@ class BoardPlatform(Platform):
     def open(self, run: Run) -> None:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
-        _replace(run.create_task, run.deepsleep)
+        _replace(run.create_task, run.power_functions())
 
     def close(self) -> bool:
         asyncio.new_event_loop()
@@ -135,8 +135,8 @@ class BoardPlatform(Platform):
         if not isinstance(error, KeyboardInterrupt):
             return None
         violation = self._stopper.acknowledge()
-        if violation is None:
-            raise error  # Ctrl-C from a person
+        if violation is None and stopper.is_ctrl_c(error):
+            raise error  # from a person
         return violation
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
@@ -163,7 +163,7 @@ class BoardPlatform(Platform):
         supervisor.restart(why)
 
     def deepsleep(self, *time_ms: int) -> None:
-        _deepsleep(*time_ms)
+        machine.deepsleep(*time_ms)
 
     def log(self, error: BaseException, prefix: str) -> None:
         supervisor.log_error(error, prefix)
@@ -172,11 +172,13 @@ class BoardPlatform(Platform):
         self._keep_reserve()  # the app may have deleted files meanwhile
 
 
-def _replace(create_task, deepsleep) -> None:
+def _replace(create_task, power_functions: dict) -> None:
     """Install these functions where apps and asyncio itself look for them. On the ESP32, `machine`
     is a Python module around the built-in one, so it can be changed."""
     asyncio.create_task = asyncio.core.create_task = create_task  # type: ignore[not in the stubs]
-    machine.deepsleep = deepsleep
+    for name, function in power_functions.items():
+        setattr(machine, name, function)
+    sys.modules["umachine"] = machine  # this old name would import the built-in module
 
 
 def _others():

@@ -26,6 +26,8 @@ from raftnow.raft.message import const
 BLOCKED = "blocked this board for a second"
 GREEDY = "took the memory that Wi-Fi needs"
 INTERRUPTS_MAX = const(2)  # an app may catch this many in one turn; then the node restarts
+# The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
+POWER_FUNCTIONS = ("deepsleep", "lightsleep", "sleep", "bootloader")
 
 _ADVICE = {BLOCKED: "use await asyncio.sleep", GREEDY: "it can have 40 KB"}
 _BACKOFF_MIN_MS = const(1000)  # pause before a restart of the app; it doubles with each failure
@@ -46,8 +48,8 @@ class Platform:
         raise NotImplementedError
 
     def open(self, run: "Run") -> None:
-        """Prepare an empty event loop. From now on, asyncio.create_task and machine.deepsleep lead
-        to the methods of `run`, and exceptions of tasks that nobody awaits to `run.fail`."""
+        """Prepare an empty event loop. From now on, asyncio.create_task and POWER_FUNCTIONS lead
+        to `run`, and exceptions of tasks that nobody awaits to `run.fail`."""
         raise NotImplementedError
 
     def close(self) -> bool:
@@ -143,7 +145,14 @@ class Run:
             self.fail(error, self._platform.classify(error))
         raise asyncio.CancelledError
 
-    def deepsleep(self, *time_ms: int) -> None:
+    def power_functions(self) -> dict:
+        """{name: replacement} for each of POWER_FUNCTIONS."""
+        return {
+            name: self._deepsleep if name == "deepsleep" else _reject_power_down
+            for name in POWER_FUNCTIONS
+        }
+
+    def _deepsleep(self, *time_ms: int) -> None:
         """Replaces machine.deepsleep: it ends the app, and the Runner decides about the sleep."""
         request = _SleepRequest(*time_ms)
         self.fail(request)  # even if the app catches it
@@ -354,6 +363,11 @@ class Runner:
             self._platform.deepsleep(*request.args)
         except Exception as error:  # the app's arguments, or its wake-up sources
             self._give_up("%s: %s" % (self._locate(request), _describe(error)))
+
+
+def _reject_power_down(*arguments) -> None:
+    """A node that hears nothing cannot be repaired by radio, and its watchdog is stopped, too."""
+    raise RuntimeError("this would switch off the radio: use asyncio.sleep or machine.deepsleep")
 
 
 def _describe(error: BaseException) -> str:

@@ -27,11 +27,40 @@ _COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which
 
 
 class _CtrlC(io.IOBase):
-    """A console that delivers nothing but Ctrl-C."""
+    """A console that delivers one Ctrl-C each time `is_pending` is set. If the app has disabled
+    Ctrl-C, dupterm_notify reads until there is no more input."""
+
+    is_pending = False
 
     def readinto(self, buffer):
+        if not self.is_pending:
+            return None
+        self.is_pending = False
         buffer[0] = 3
         return 1
+
+
+_console = _CtrlC()
+
+
+def send_ctrl_c() -> None:
+    """Interrupt the code that is running. The KeyboardInterrupt may arrive a moment later."""
+    _console.is_pending = True
+    previous = os.dupterm(_console)
+    os.dupterm_notify(_console)
+    os.dupterm(previous)
+
+
+def is_ctrl_c(error: BaseException) -> bool:
+    """True if `error` came from a console, False if Python code has created it. MicroPython raises
+    the same preallocated object for every Ctrl-C, so this sends one and compares."""
+    try:
+        send_ctrl_c()
+        for _ in range(_ARRIVES_MS // 10):  # the interpreter raises it at a jump, at the latest
+            time.sleep_ms(10)
+    except KeyboardInterrupt as ctrl_c:
+        return error is ctrl_c
+    return False  # the app has disabled Ctrl-C
 
 
 class Stopper:
@@ -39,12 +68,11 @@ class Stopper:
 
     def __init__(self, give_up):
         self._why = None  # BLOCKED or GREEDY from a violation until the end of that turn
+        self._earlier_why = None  # the same of an earlier turn: the app is being stopped
         self._interrupts = 0  # in this turn
-        self._is_in_flight = False  # an interrupt was sent, and may not have arrived yet
-        self._checks_memory = True
+        self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
         self._waits = 0
         self._give_up = give_up
-        self._console = _CtrlC()
         self._began_ms = 0
         self._due_ms = None  # when to interrupt the program, None while it does not run
         self._timer = _last_timer()
@@ -67,9 +95,10 @@ class Stopper:
         self._due_ms = time.ticks_add(self._began_ms, allowed_ms)
 
     def acknowledge(self) -> str | None:
-        """A KeyboardInterrupt has arrived. Returns why it was sent; None if a person sent it."""
-        self._is_in_flight = False
-        return self._why
+        """The app has raised a KeyboardInterrupt. Returns why we sent it; None if we sent none. It
+        may be from an earlier turn, if a `finally` block has awaited meanwhile."""
+        self.is_interrupting = False
+        return self._why or self._earlier_why
 
     def ends(self) -> str | None:
         """The app has returned the processor. Returns BLOCKED or GREEDY if it has to be stopped,
@@ -77,15 +106,15 @@ class Stopper:
         self._due_ms = None
         if self._why is None and time.ticks_diff(time.ticks_ms(), self._began_ms) >= _COLLECTS_MS:
             self._check_memory()  # before the node sends, which needs memory
-        if self._is_in_flight:
+        if self.is_interrupting:
             try:
                 time.sleep_ms(_ARRIVES_MS)  # a Ctrl-C that is still to come must not hit the node
             except KeyboardInterrupt:
                 pass
-            self._is_in_flight = False
+            self.is_interrupting = False
         why = self._why
         if why is not None:
-            self._checks_memory = False  # memory is only freed when the app has ended
+            self._earlier_why = why
             self._why = None
             self._interrupts = self._waits = 0
         return why
@@ -108,13 +137,12 @@ class Stopper:
         if self._interrupts > INTERRUPTS_MAX:
             self._give_up(self._why)
         self.begins()
-        self._is_in_flight = True
-        console = os.dupterm(self._console)
-        os.dupterm_notify(self._console)
-        os.dupterm(console)
+        self.is_interrupting = True
+        send_ctrl_c()
 
     def _check_memory(self):
-        if self._checks_memory and is_wifi_short():
+        # Memory is only freed when the app has ended, so an app that is being stopped may hold it.
+        if self._earlier_why is None and is_wifi_short():
             self._why = GREEDY
 
 

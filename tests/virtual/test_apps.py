@@ -264,6 +264,14 @@ def test_every_finally_runs_when_an_app_ends(ending):
         assert running.boards.boots("node1") == 1
 
 
+def test_ctrl_c_reaches_the_prompt_while_the_app_has_the_processor():
+    source = "import time\nprint('LOADING')\ntime.sleep(20)\n"
+    with VirtualCluster("ctrl-c", nodes=1, app=source) as running:
+        running.boards.wait_for("node1", "LOADING", 30)
+        running.boards.type("node1", "\x03")
+        running.boards.wait_for("node1", "stopped from the keyboard", 30)
+
+
 def test_a_program_may_change_the_folder():
     source = """
 import os

@@ -180,7 +180,7 @@ class SimulatedPlatform(Platform):
             lambda ms, call: loop.call_later(ms / 1000, call),
         )
         self._modules = Modules(self.chip, self._sources, self.say)
-        self._modules.load("machine").deepsleep = run.deepsleep
+        vars(self._modules.load("machine")).update(run.power_functions())
 
     def close(self) -> bool:
         # CPython would run the `finally` blocks of leftover tasks when it collects them. A board
