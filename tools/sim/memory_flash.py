@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     class OperationLog(Protocol):
         """Gets each operation: (address, the data to write, or None to erase the sector)."""
 
-        def append(self, operation: tuple, /) -> object: ...
+        def append(self, operation: tuple) -> object: ...
 
 
 SECTOR = 4096
