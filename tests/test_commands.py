@@ -21,14 +21,14 @@ from raftnow.tools.build import ROOT
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import database, faults, programs, view
 from raftnow.tools.cli import main as cli
-from tests.fake_cluster import FakeCluster
+from tests.demo_cluster import DemoCluster
 
 
 @pytest.fixture
 def garden(tmp_path, monkeypatch):
     """A cluster of the user, whose file is in the current folder."""
-    with FakeCluster(nodes=3) as one:
-        Cluster(one.name, one.key, [1, 2, 3], port=one.port).save(tmp_path / "cluster.toml")
+    with DemoCluster(nodes=3) as one:
+        one.cluster.save(tmp_path / "cluster.toml")
         monkeypatch.chdir(tmp_path)
         yield one
 
@@ -80,7 +80,6 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 
 @pytest.mark.parametrize("words", LOOKS)
 @pytest.mark.parametrize("why", ["serves 4 programs already", "wrong key", "only another cluster"])
-@pytest.mark.slow
 def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch, words, why):
     if words != "status":  # it looks for a shorter time than a silent collector has
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
@@ -231,11 +230,12 @@ def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
         assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in told
 
 
-def test_without_a_board_there_is_no_empty_table(tmp_path, monkeypatch):
+def test_without_a_board_there_is_no_empty_table(monkeypatch):
     monkeypatch.setattr(database, "ANSWER_S", 0.4)
-    with FakeCluster(nodes=0, leader=None) as one:
-        Cluster(one.name, one.key, [1], port=one.port).save(tmp_path / "cluster.toml")
-        code, told = raftnow("get", "--cluster", str(tmp_path / "cluster.toml"))
+    with DemoCluster(nodes=1) as one:
+        one.kill(1)
+        one.sleep(1)
+        code, told = raftnow("get", "--cluster", str(one.cluster.path))
     assert code == 1 and "no board answers" in told
 
 

@@ -27,7 +27,7 @@ from raftnow.raft.message import (
 from raftnow.tools.boards import BoardError, backup, radio, recovery, status
 from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
-from tests.fake_cluster import FakeCluster
+from tests.demo_cluster import DemoCluster
 from tests.portable.table import holding
 
 VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
@@ -212,44 +212,30 @@ def test_without_a_majority_it_is_down():
     assert "cluster recover" in problem["do"]
 
 
-class Recorder(FakeCluster):
-    """A healthy cluster. `recording`: what its collector sends."""
-
-    def __init__(self):
-        super().__init__(nodes=3)
-        self.recording = []
-
-    def sendto(self, data, address):
-        super().sendto(data, address)
-        if protocol.kind_of(data) == protocol.FRAMES:
-            self.recording.append(bytes(data))
-
-
-class Player(FakeCluster):
-    """A false collector: it plays a recording, and there are no boards."""
-
-    def __init__(self, recording):
-        super().__init__(nodes=0, leader=None)
-        self._recording = iter(recording)
-
-    def run(self, ms):
-        super().run(ms)
-        if self.subscribed:
-            self.to_pc(next(self._recording, b""))
-
-
 def test_a_recording_is_not_mistaken_for_boards(monkeypatch):
     """The frames of a recording have valid signatures, but only a real board answers."""
     monkeypatch.setattr(status, "READ_S", 0.3)
     monkeypatch.setattr(status, "PART_S", 0.2)
-    with Recorder() as cluster:
-        known = Cluster(cluster.name, cluster.key, [1, 2, 3], port=cluster.port)
-        assert status.look(known)["voters_heard"] == 3
-        with Link.to(known) as link:
+    with DemoCluster(nodes=3) as cluster:
+        sent = []
+        cluster.network.on_sent = sent.append
+        assert status.look(cluster.cluster)["voters_heard"] == 3
+        with cluster.link() as link:
             link.run(lambda: False, 2)
-    with Player(cluster.recording) as past:
-        known.port = past.port
-        found = status.look(known, 0.5)
+        recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
+        for node in cluster.boards:
+            cluster.kill(node)
+        cluster.sleep(1)
+
+        def play(datagrams):
+            if cluster.subscribed and datagrams:
+                cluster.inject(datagrams.pop(0))
+            cluster.world.at(cluster.world.now_us + 10_000, play, datagrams)
+
+        unplayed = list(recording)
+        play(unplayed)
+        found = status.look(cluster.cluster, 0.5)
+    assert len(unplayed) < len(recording) - 10
     assert found["state"] == status.DOWN and found["leader"] is None
     assert found["boards"] == []
     assert found["problems"][0]["what"] == "no board answers"

@@ -1,29 +1,28 @@
-"""The socket around the client, against boards that follow a script."""
+"""The socket around the client, against simulated nodes in virtual time."""
 
 import socket
-import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware.admin import ORDER_REMOVE
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.raft.message import FORWARD
-from tests.fake_cluster import FakeCluster
+from tests.demo_cluster import DemoCluster, is_forward
+from tests.waiting import WAIT_S
 
 
 @pytest.fixture
 def cluster():
-    with FakeCluster() as one:
+    with DemoCluster() as one:
         yield one
 
 
 def test_leader_write_and_equal_databases(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         assert link.wait_leader(5) == 1
         command = link.set(4, 2, 34, 5)
         assert command.state == requests.DONE and command.log_index == 3
@@ -39,8 +38,8 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
 
 
 def test_a_slow_network_between_collector_and_pc(cluster):
-    cluster.delay_ms = 250
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    cluster.network.delay_ms = 250
+    with cluster.link() as link:
         assert link.set(None, 2, 34, 10).state == requests.DONE
         assert link.read(1, 5).values[2] == 34
 
@@ -66,37 +65,35 @@ def test_frames_that_waited_for_us_are_not_older_than_our_last_look():
 
 
 def test_a_new_leader_after_the_first_is_gone(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         link.wait_leader(5)
         cluster.kill(1)
-        cluster.elect(2)
         assert link.wait_leader(5, other_than=1) == 2
 
 
 @pytest.mark.parametrize("is_first", [True, False])
 def test_a_write_at_the_moment_when_the_leader_dies_goes_to_the_next_one(cluster, is_first):
     """It is applied only once, though two boards were asked."""
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         link.wait_leader(5)
         if not is_first:  # so that it has a session
             assert link.set(None, 0, 1, 5).state == requests.DONE
         cluster.kill(1)
-        cluster.elect(2)
-        began = time.monotonic()
+        began_ms = link.now_ms()
         command = link.ask("add", None, 2, (34,), 10)
-        took_s = time.monotonic() - began
-        assert command.state == requests.DONE and took_s < 1, (command.text, took_s)
+        took_ms = link.now_ms() - began_ms
+        assert command.state == requests.DONE and took_ms < 1000, (command.text, took_ms)
         assert link.read(2, 5).values[2] == 34
 
 
 def test_a_refused_change(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         command = link.ask("cas", 1, 2, (9, 1), 5)
         assert command.state == requests.REFUSED and "holds another value" in command.text
 
 
 def test_a_board_that_does_not_exist_is_named(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         for ask in (lambda: link.order(ORDER_REMOVE, 9, 5), lambda: link.transfer(9, 5)):
             with pytest.raises(LinkError, match="there is no board 9 here, only 1, 2, 3, 4, 5"):
                 ask()
@@ -115,7 +112,7 @@ def test_nobody_at_the_port(monkeypatch):
         port = free.getsockname()[1]
     with Link("127.0.0.1", port, "test", b"x" * 32) as link:
         with pytest.raises(LinkError, match="nobody listens"):
-            link.wait_leader(2)
+            link.wait_leader(WAIT_S)
 
 
 def test_a_collector_that_serves_others_says_so(monkeypatch):
@@ -126,28 +123,26 @@ def test_a_collector_that_serves_others_says_so(monkeypatch):
             link.pump()
             collector.sendto(protocol.refused(protocol.FULL), collector.recvfrom(99)[1])
             with pytest.raises(LinkError, match="serves 4 programs already"):
-                link.wait_leader(2)
+                link.wait_leader(WAIT_S)
 
 
 def test_a_silent_collector(cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
-    cluster.mute = True
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    cluster.network.is_down = True
+    with cluster.link() as link:
         with pytest.raises(LinkError, match="nothing heard from the collector"):
             link.wait_leader(2)
 
 
 def test_a_change_whose_answer_is_lost_may_be_committed(cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
-    send = cluster.from_pc
 
-    def send_and_fall_silent(frame):
-        cluster.mute = cluster.mute or frame[1] == FORWARD
-        send(frame)
+    def go_down_after_a_forward(datagram):
+        cluster.network.is_down = is_forward(datagram)
 
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         assert link.set(None, 0, 1, 5).state == requests.DONE
-        cluster.from_pc = send_and_fall_silent
+        cluster.network.loses = go_down_after_a_forward
         with pytest.raises(LinkError, match="^the change may still be committed: nothing heard"):
             link.ask("add", None, 2, (34,), 5)
 
@@ -155,18 +150,18 @@ def test_a_change_whose_answer_is_lost_may_be_committed(cluster, monkeypatch):
 def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypatch):
     """The PC was busy when the program started, or slept later."""
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         for _ in range(2):
-            time.sleep(1.3)
+            cluster.sleep(1.3)
             link.pump()
             assert link.trouble() == ""
             link.wait_leader(5)
-        cluster.mute = True
+        cluster.network.is_down = True
         assert link.run(lambda: "nothing heard" in link.trouble(), 3)
 
 
 def test_at_the_start_there_is_no_trouble_until_boards_had_time(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         troubles = set()
         link.run(lambda: troubles.add(link.trouble()) or link.leader() is not None, 5)
         assert troubles == {""}
@@ -177,33 +172,35 @@ def test_an_unknown_host():
         Link("no such host", 5310, "test", b"x" * 32)
 
 
-def test_a_flood_does_not_block_the_caller(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
-        address = link._socket.getsockname()
-        stop = threading.Event()
+def test_a_flood_does_not_block_the_caller():
+    received = []
 
-        def flood():
-            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
-                sender.bind(("127.0.0.1", 0))
-                while not stop.is_set():
-                    sender.sendto(b"noise", address)
+    def recvfrom(size):
+        received.append(size)
+        assert len(received) <= link_module.DATAGRAMS_A_PUMP
+        return b"noise", ("127.0.0.1", 1)
 
-        thread = threading.Thread(target=flood, daemon=True)
-        thread.start()
-        try:
-            began = time.monotonic()
-            assert link.wait_leader(5) == 1
-            assert time.monotonic() - began < 5
-        finally:
-            stop.set()
-            thread.join()
+    flooded = SimpleNamespace(recvfrom=recvfrom, send=len)
+    assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).pump() == [] and received
+
+
+def test_noise_does_not_hide_the_leader(cluster):
+    with cluster.link() as link, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as stranger:
+
+        def has_leader():
+            for _ in range(20):
+                cluster.inject(b"noise")
+                stranger.sendto(b"noise", link._socket.getsockname())
+            return link.leader() == 1
+
+        assert link.run(has_leader, 5)
 
 
 def test_frames_that_waited_for_us_have_the_time_at_which_they_were_heard(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         link.wait_leader(5)
-        before_ms = link_module.clock_ms()
-        time.sleep(0.6)
+        before_ms = link.now_ms()
+        cluster.sleep(0.6)
         times = [one.at_ms for one in link.pump() if one.mac is not None]
         assert times == sorted(times) and times[0] >= before_ms - 50
         gaps = [b - a for a, b in zip(times, times[1:], strict=False)]

@@ -10,7 +10,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftnow.host_ui.client.client import HeardFrame
-from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import (
     Note,
@@ -26,7 +25,7 @@ from raftnow.host_ui.watch import watch_lines
 from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from raftnow.tools.sim import campaign
-from tests.fake_cluster import FakeCluster
+from tests.demo_cluster import DemoCluster
 from tests.random_recording import CLUSTER, RandomRecording, state
 
 HASH = cluster_hash(CLUSTER)
@@ -188,18 +187,11 @@ def test_time_does_not_go_back(tmp_path):
     assert [event.at_ms for event in load_history(path).events] == [10, 20, 20, 30]
 
 
-class Named(Cluster):
-    """The cluster file of a FakeCluster."""
-
-    def __init__(self, cluster):
-        super().__init__(cluster.name, cluster.key, list(cluster.boards), port=cluster.port)
-
-
 def test_watch_can_record(tmp_path):
     path = tmp_path / "watched.raftlog"
     out = io.StringIO()
-    with FakeCluster() as cluster:
-        watch_lines(Named(cluster), 1.5, out, path)
+    with DemoCluster() as cluster:
+        watch_lines(cluster.cluster, 1.5, out, path)
     history = load_history(path)
     assert history.model.leader() == 1 and len(history.model.boards) == 5
     assert all(
@@ -210,7 +202,7 @@ def test_watch_can_record(tmp_path):
     for text, event in zip(printed, history.events, strict=True):
         assert text.endswith(event.text)
     with pytest.raises(RecordingError, match="exists already"):
-        watch_lines(Named(cluster), 1, out, path)
+        watch_lines(cluster.cluster, 1, out, path)
 
 
 def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch):

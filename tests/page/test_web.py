@@ -12,20 +12,20 @@ from raftnow.host_ui import web as pages
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.demo.demo import Demo
 from rigs.docs.browsing import free_port, leader, serving
-from tests.fake_cluster import FakeCluster
-from tests.model.test_recording import Named
+from tests.demo_cluster import DemoCluster
+from tests.waiting import WAIT_S
 
 
 def browsed(script, password=""):
     """Run `script(browser)`, which has no cookie yet."""
 
     async def main(cluster):
-        server = pages.Server(Named(cluster), password)
+        server = pages.Server(cluster.cluster, password)
         async with TestClient(TestServer(server.app())) as browser:
             browser.cluster = cluster
             await script(browser)
 
-    with FakeCluster() as cluster:
+    with DemoCluster(threaded=True) as cluster:
         asyncio.run(main(cluster))
 
 
@@ -46,7 +46,7 @@ async def socket(browser, **headers):
 async def until(screen, is_there):
     """The first picture in which that is there."""
     while True:
-        picture = (await screen.receive_json(timeout=30)).get("picture")
+        picture = (await screen.receive_json(timeout=WAIT_S)).get("picture")
         if picture and is_there(picture):
             return picture
 
@@ -76,11 +76,11 @@ def test_a_page_is_told_that_the_cluster_is_away():
     async def script(browser):
         screen = await socket(browser)
         await until(screen, lambda picture: picture["title"] == "Board 1 leads")
-        browser.cluster.mute = True
+        browser.cluster.network.is_down = True
         await until(screen, lambda picture: picture["title"] == "No board is heard")
         picture = await until(screen, lambda picture: picture["trouble"])
         assert "nothing heard from the collector" in picture["trouble"]
-        browser.cluster.mute = False
+        browser.cluster.network.is_down = False
         await until(screen, lambda picture: picture["title"] == "Board 1 leads")
 
     browsed(script)
@@ -141,7 +141,7 @@ def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
             page.fill("#value", "34")
             page.keyboard.press("Enter")
             page.get_by_role("button", name="2: 34. Change it").wait_for()
-            assert link.read(link.wait_leader(30), 30).values[2] == 34
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
             page.get_by_role("button", name="Board %d, leader" % first).click()
             page.get_by_role("button", name="Kill").click()
             second = leader(page, first)
@@ -165,6 +165,6 @@ def test_switches_for_a_tablet_are_chosen_and_named(page, tmp_path):
             assert lamps.count() == 1 and lamps.text_content() == "Lamps"
             lamps.click()
             page.get_by_role("switch", name="Lamps", checked=True).wait_for()
-            assert link.read(link.wait_leader(30), 30).values[3] == 1
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[3] == 1
             page.reload()
             page.get_by_role("switch", name="Lamps", checked=True).wait_for()

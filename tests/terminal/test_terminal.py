@@ -16,12 +16,11 @@ import pytest
 from textual.app import App
 from textual.events import AppBlur
 
-from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.terminal import Terminal
 from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT
-from tests.fake_cluster import FakeCluster
-from tests.model.test_recording import Named
+from tests.demo_cluster import DemoCluster
+from tests.waiting import WAIT_S
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
@@ -36,7 +35,10 @@ def seen(nodes, script, **settings):
     """Run `script(pilot, app, cluster)` for a cluster of `nodes` boards."""
 
     async def main():
-        with FakeCluster(nodes=nodes, **settings) as cluster, Watch(Named(cluster)) as watching:
+        with (
+            DemoCluster(nodes=nodes, threaded=True, **settings) as cluster,
+            Watch(cluster.cluster) as watching,
+        ):
             app = Terminal(watching)
             async with app.run_test(size=(80, 24)) as pilot:
                 await until(pilot, lambda: "leads term 1" in lines(app)[0])
@@ -46,11 +48,10 @@ def seen(nodes, script, **settings):
 
 
 async def until(pilot, condition):
-    for _ in range(200):
-        if condition():
-            return
+    end_s = time.monotonic() + WAIT_S
+    while not condition():
+        assert time.monotonic() < end_s, "waited in vain"
         await pilot.pause(0.05)
-    raise AssertionError("waited in vain")
 
 
 def test_no_widget_hides_a_method_of_textual():
@@ -86,7 +87,7 @@ def test_80_by_24_letters_are_enough():
 
 def put(cluster, **values):
     """Change the database to only these values, as a line is short."""
-    with Link("127.0.0.1", cluster.port, cluster.name, cluster.key) as link:
+    with cluster.link() as link:
         for place in range(5):
             assert link.ask("delete", 1, place, (), 10).state == "committed"
         for name, value in values.items():
@@ -106,7 +107,7 @@ def test_a_place_has_a_column():
 
 def test_control_codes_of_boards_do_not_reach_the_terminal():
     async def script(pilot, app, cluster):
-        app._watching.live.note(clock_ms(), None, "a note \x1b[2J")
+        app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
         await asyncio.to_thread(put, cluster, **{"\x1b[31m": "\x9b2J"})
         await until(pilot, lambda: "[\\u001b[31m]" in lines(app)[1])
         await until(pilot, lambda: "\\u009b2J" in lines(app)[2])
@@ -144,11 +145,9 @@ def test_a_silent_board_a_filter_and_a_pause():
 
 
 @pytest.fixture
-def cluster_file(tmp_path):
-    with FakeCluster() as cluster:
-        file = tmp_path / "cluster.toml"
-        Named(cluster).save(file)
-        yield str(file), cluster
+def cluster_file():
+    with DemoCluster(threaded=True) as cluster:
+        yield str(cluster.cluster.path), cluster
 
 
 @pytest.mark.parametrize("key", [b"q", b"\x03"], ids=["q", "ctrl+c"])
@@ -161,7 +160,7 @@ def test_in_a_terminal_it_is_a_table_until_a_key_ends_it(cluster_file, key):
     command = [*RAFTNOW, "watch", "--cluster", path]
     child = subprocess.Popen(command, cwd=ROOT, env=environment, stdin=its, stdout=its, stderr=its)
     os.close(its)
-    shown, end = b"", time.monotonic() + 30
+    shown, end = b"", time.monotonic() + WAIT_S
     while b"leads term 1" not in shown and time.monotonic() < end:
         if select.select([ours], [], [], 0.2)[0]:
             shown += os.read(ours, 65536)
@@ -172,7 +171,7 @@ def test_in_a_terminal_it_is_a_table_until_a_key_ends_it(cluster_file, key):
                 os.read(ours, 65536)
             except OSError:  # the terminal is closed
                 break
-    assert child.wait(10) == 0
+    assert child.wait(WAIT_S) == 0
     assert b"leads term 1" in shown and b"\x1b[" in shown
     os.close(ours)
 
@@ -189,7 +188,7 @@ def test_a_closed_pipe_is_no_error(cluster_file):
     assert watching.stdout.readline().endswith(b"\n")
     watching.stdout.close()
     cluster.kill(3)  # this causes the next line, which nobody reads
-    assert (watching.wait(20), watching.stderr.read()) == (0, b"")
+    assert (watching.wait(WAIT_S), watching.stderr.read()) == (0, b"")
 
 
 def test_only_the_window_needs_qt():

@@ -150,11 +150,15 @@ def test_boards_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster,
     if is_ordered:
         window.faults.order("kill 1")
     cluster.kill(1)
-    cluster.elect(2)
-    for _ in range(25):  # longer than until the dead board counts as silent
-        qtbot.wait(100)
-        assert places(window) == before
-    assert window.model.boards[1].silent and window.model.leader() == 2
+    seen = []
+
+    def is_replaced():
+        seen.append(places(window))
+        return window.model.boards[1].silent and window.model.leader() == 2
+
+    qtbot.waitUntil(is_replaced)
+    qtbot.wait(500)  # time to begin a move that must not happen
+    assert all(one == before for one in [*seen, places(window)])
 
 
 def test_a_split_network_looks_split(window, qtbot, cluster):

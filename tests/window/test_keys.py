@@ -1,10 +1,8 @@
 """Every key in the list changes what its line says."""
 
-import pytest
 from PyQt6.QtGui import QKeySequence
 from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
 
-from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.window import theme
 from raftnow.host_ui.window.keys import PANELS
 from tests.window import test_faults
@@ -52,7 +50,7 @@ def prepare(window, name):
     window.player.go_live()
     window.player.change_speed(-100 if name == "faster" else 100 if name == "slower" else 0)
     if name in {"back", "step", "next", "before", "live"}:
-        window.history.note(clock_ms(), None, "an event behind it")
+        window.history.note(window.now_ms(), None, "an event behind it")
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)
         window.player.playing = False
     QApplication.processEvents()  # the closed panel gives its room back
@@ -90,12 +88,11 @@ def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, mo
         before = CHANGES[name](window)
         pressed = QKeySequence(key)[0]
         qtbot.keyClick(window, pressed.key(), pressed.keyboardModifiers())
-        for _ in range(200):
-            if CHANGES[name](window) != before:
-                break
-            qtbot.wait(25)
-        else:
-            pytest.fail(f"{key} has changed nothing: {name}; {boxes(window)}")
+
+        def has_changed(name=name, key=key, before=before):
+            assert CHANGES[name](window) != before, f"{key} ({name}); {boxes(window)}"
+
+        qtbot.waitUntil(has_changed)
 
 
 def test_the_keys_in_a_menu_work_while_it_is_open(open_window, cluster, qtbot):  # noqa: F811

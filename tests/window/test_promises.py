@@ -6,7 +6,7 @@ from PyQt6.QtWidgets import QLabel, QToolTip
 
 from raftnow.raft.database import set_command
 from raftnow.raft.message import COMMAND
-from tests.fake_cluster import FakeCluster
+from tests.demo_cluster import DemoCluster
 from tests.model.test_judge import Story, appends, applied
 from tests.window.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401
 
@@ -47,7 +47,7 @@ def test_each_alarm_shows_both_sides_until_it_is_closed(window, qtbot, tmp_path)
 def test_texts_of_boards_are_not_read_as_html(open_window, qtbot, tmp_path):
     """Else Qt would load pictures, from files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
-    with FakeCluster() as cluster:
+    with DemoCluster(threaded=True) as cluster:
         one = open_window(cluster.port, cluster.key)
         one.recordings = tmp_path
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards)

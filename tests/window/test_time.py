@@ -47,7 +47,6 @@ def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
     at_ms, before = recorded.player.at_ms, state(recorded.model)
     assert recorded.timeline.isVisible() and recorded.actions_by_name["pause"].text() == "&Play"
     cluster.kill(1)
-    cluster.elect(2)
     qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
     assert recorded.player.at_ms == at_ms and state(recorded.model) == before
     assert "board 1 leads" in recorded.state.text() and not recorded.form.isEnabled()
@@ -58,7 +57,6 @@ def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
 
 def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, cluster):
     cluster.kill(1)
-    cluster.elect(2)
     qtbot.waitUntil(lambda: recorded.model.boards[1].silent)
     cluster.revive(1)
     first = recorded.model.boards[1]

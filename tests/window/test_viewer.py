@@ -1,4 +1,4 @@
-"""The window with a FakeCluster: form, tables, problems, and how it ends."""
+"""The window with a DemoCluster: form, tables, problems, and how it ends."""
 
 import os
 import signal
@@ -6,7 +6,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from types import SimpleNamespace
 
 import pytest
@@ -24,12 +23,13 @@ from raftnow.host_ui.window.window import Window
 from raftnow.raft.auth import cluster_hash
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.scenario import perform
-from tests.fake_cluster import FakeCluster
+from tests.demo_cluster import DemoCluster, is_forward
+from tests.waiting import WAIT_S, wait_until
 
 
 @pytest.fixture
 def cluster():
-    with FakeCluster() as one:
+    with DemoCluster(threaded=True) as one:
         yield one
 
 
@@ -38,7 +38,7 @@ def open_window(qtbot):
     """Opens windows that have the focus, and closes their links after the test."""
     links = []
 
-    def opened(port, key, name="test", look=theme.DARK, **settings):
+    def opened(port, key, name="demo", look=theme.DARK, **settings):
         QApplication.instance().setStyle("Fusion")
         link = Link("127.0.0.1", port, name, key)
         links.append(link)
@@ -141,7 +141,7 @@ def test_the_form_explains_what_is_wrong(window, node, index, value, field, word
 
 
 def test_names_texts_and_a_full_database(open_window, qtbot):
-    with FakeCluster(bytes_max=100) as cluster:
+    with DemoCluster(bytes_max=100, threaded=True) as cluster:
         one = open_window(cluster.port, cluster.key)
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
@@ -167,10 +167,10 @@ def test_a_change_with_unknown_outcome_can_be_repeated_and_is_made_once(
 ):
     do(window, qtbot, "set", 0, 1)  # it opens a session
     monkeypatch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
-    cluster.answer_forwards = False
+    cluster.network.loses = is_forward
     assert "unknown" in do(window, qtbot, "add", 2, 4)
     place = window.form.command.session, window.form.command.sequence
-    cluster.answer_forwards = True
+    cluster.network.loses = lambda datagram: False
     qtbot.mouseClick(window.form.again, Qt.MouseButton.LeftButton)
     qtbot.waitUntil(lambda: "committed" in window.form.outcome.text())
     assert (window.form.command.session, window.form.command.sequence) == place
@@ -179,7 +179,6 @@ def test_a_change_with_unknown_outcome_can_be_repeated_and_is_made_once(
 
 def test_roles_and_values_of_a_dead_board(window, qtbot, cluster):
     cluster.kill(1)
-    cluster.elect(2)
     qtbot.waitUntil(lambda: "board 2 leads term 2  ·  4 of 5" in window.state.text())
     qtbot.waitUntil(lambda: board_fact(window, 1, "role") == "✕ silent")
     assert board_fact(window, 2, "role") == "♛ leader" and board_fact(window, 3, "term") == "2"
@@ -199,7 +198,6 @@ def test_a_change_after_the_leader_was_killed_goes_to_another_board(window, qtbo
     qtbot.mouseClick(window.picture, Qt.MouseButton.RightButton, pos=at)
     QApplication.activePopupWidget().close()
     cluster.kill(1)
-    cluster.elect(2)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
     window.form.place.setText("2")
     window.form.value.setText("34")
@@ -237,18 +235,16 @@ def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     window.model.boards[4].complaint = ""
     qtbot.waitUntil(window.trouble.isHidden)
 
-    def lose():
-        for board in cluster.boards.values():
-            board.driver.codec.count += 1  # as if it had sent a frame that nobody heard
+    def lose_frames():
+        with cluster.lock:
+            for board in cluster.boards.values():
+                board.driver.codec.count += 1  # as if it had sent a frame that nobody heard
+        return "closer to the boards" in window.trouble.label.text()
 
-    for _ in range(40):
-        cluster._orders.append(lose)
-        qtbot.wait(200)
-        if "closer to the boards" in window.trouble.label.text():
-            break
+    qtbot.waitUntil(lose_frames)
     assert window.trouble.isVisible()
     batch = protocol.Batch()
-    of = cluster_hash("test").to_bytes(2, "little") + bytes([9])
+    of = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
     batch.add(1, -40, bytes(6), b"\x20\1" + of + bytes(40), 45)
     cluster.inject(bytes(batch.take()))
     qtbot.waitUntil(lambda: "board 9 speaks version 2" in window.trouble.label.text())
@@ -284,9 +280,9 @@ def test_if_a_demo_loses_frames_the_pc_is_too_busy():
 
 def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
-    cluster.mute = True
+    cluster.network.is_down = True
     qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.trouble.label.text())
-    cluster.mute = False
+    cluster.network.is_down = False
     qtbot.waitUntil(window.trouble.isHidden)
     assert any(e.text == "the collector is heard again" for e in window.model.events)
 
@@ -301,7 +297,7 @@ def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
 
 
 def test_many_frames_at_once_are_not_lost(open_window, qtbot):
-    with FakeCluster(nodes=7) as cluster:
+    with DemoCluster(nodes=7, threaded=True) as cluster:
         window = open_window(cluster.port, cluster.key)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
         frame = bytes(range(200))
@@ -314,19 +310,21 @@ def test_many_frames_at_once_are_not_lost(open_window, qtbot):
 
         thread = threading.Thread(target=flood, daemon=True)
         thread.start()
-        painted, heard = window.picture.painted, cluster.heard
+        heard = []
+        cluster.world.on_frame = heard.append
+        painted = window.picture.painted
         frames = window.link.client.frames
         try:
-            qtbot.waitUntil(lambda: window.picture.painted > painted + 20)
+            qtbot.waitUntil(lambda: window.picture.painted > painted + 20 and len(heard) > 100)
         finally:
             stop.set()
             thread.join()
-        assert window.link.client.frames - frames > 0.8 * (cluster.heard - heard) > 20
+        assert window.link.client.frames - frames > 0.8 * len(heard) > 20
 
 
-def test_after_a_delay_the_window_does_not_call_boards_silent(window, qtbot):
+def test_after_a_delay_the_window_does_not_call_boards_silent(window, qtbot, cluster):
     count = window.history.count
-    time.sleep(1.8)
+    cluster.sleep(1.8)
     qtbot.waitUntil(lambda: window.history.count > count + 10)
     assert not [event for event in window.history.events if event.kind == "silent"]
 
@@ -337,7 +335,7 @@ def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
     code = (
         "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster import Cluster;"
         "from raftnow.host_ui.window import app;"
-        f"sys.exit(app.run(Cluster('test', {cluster.key!r}, [1], port={cluster.port})))"
+        f"sys.exit(app.run(Cluster.load({str(cluster.cluster.path)!r})))"
     )
     child = subprocess.Popen(
         [sys.executable, "-c", code],
@@ -348,11 +346,10 @@ def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
     )
     try:
         assert child.stdout.readline() == "up\n"
-        while cluster.heard < 50 or not cluster.subscribed:
-            assert child.poll() is None, child.stderr.read()
-            cluster.wait(0.05)
+        wait_until(lambda: cluster.subscribed or child.poll() is not None)
+        assert child.poll() is None, child.stderr.read()
         child.send_signal(how)
-        _, err = child.communicate(timeout=20)
+        _, err = child.communicate(timeout=WAIT_S)
     finally:
         child.kill()
         child.wait()

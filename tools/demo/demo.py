@@ -87,9 +87,11 @@ class Demo:
 
     def _live(self):
         while not self._ended.is_set():
-            now_s = time.monotonic()
-            self.world.go_on(now_s)
-            self._collector.turn(now_s)
-            self._output.turn(now_s)
+            self._turn(time.monotonic())
             with contextlib.suppress(OSError):  # on Windows, if a PC has closed its socket
                 select.select([self._udp], [], [], TURN_S)
+
+    def _turn(self, now_s: float) -> None:
+        self.world.go_on(now_s)
+        self._collector.turn(now_s)
+        self._output.turn(now_s)
