@@ -9,7 +9,6 @@ At the end of the run, the flash is damaged as no power cut can do it: the journ
 import time
 from binascii import crc32
 from functools import partial
-from multiprocessing import Pool
 
 from raftnow.firmware.storage.journal import Journal, Recovered
 from raftnow.firmware.storage.store import JournalDamaged
@@ -19,6 +18,7 @@ from raftnow.raft.snapshot import Snapshot
 from raftnow.raft.wire import COMMAND_MAX
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_partly
 from raftnow.tools.sim.rng import Rng
+from raftnow.tools.sim.workers import workers
 
 # The recorded events: (kind, number, bytes).
 _PROGRAM = 1
@@ -373,8 +373,8 @@ def run(seeds, first=1, tell=print):
     journals that reported damage after a mere power cut."""
     began = time.monotonic()
     counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
-    with Pool() as pool:
-        runs = pool.imap(partial(judge_run, Ring), range(first, first + seeds))
+    with workers() as pool:
+        runs = pool.map(partial(judge_run, Ring), range(first, first + seeds))
         for seed, (operations, cuts, text) in enumerate(runs, first):
             counts["operations"] += operations
             counts["cuts"] += cuts

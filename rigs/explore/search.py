@@ -3,11 +3,12 @@
 It remembers the first step that led to each state. So for a violation, it can show a shortest path.
 """
 
+import functools
 import sys
 import time
 from hashlib import blake2b
-from multiprocessing import Pool
 
+from raftnow.tools.sim.workers import workers
 from rigs.explore.model import CRASH, PROPOSE, Broken, Model, dump, load, told
 
 _CHUNK = 500  # states that a process gets at a time
@@ -37,11 +38,12 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, say=None):
     known = depth = full = transitions = 0
     broken = None
     over = False
-    with Pool(None, _begin, (budget,)) as pool:
+    expand = functools.partial(_expand, tuple(budget.items()))
+    with workers() as pool:
         while level and not over:
             chunks = [level[at : at + _CHUNK] for at in range(0, len(level), _CHUNK)]
             level = []
-            for expanded in pool.imap(_expand, chunks):
+            for expanded in pool.map(expand, chunks):
                 for raw, is_full, outcomes, failure in expanded:
                     known += 1
                     full += is_full
@@ -82,27 +84,28 @@ def _key(state):
     return int.from_bytes(blake2b(state, digest_size=8).digest(), "little")
 
 
-def _begin(budget):
-    """Each process of the pool has its own model."""
-    global _model
-    _model = Model(budget)
+@functools.cache
+def _model_for(budget: tuple[tuple[str, int], ...]) -> Model:
+    """Each worker builds its model once."""
+    return Model(dict(budget))
 
 
-def _expand(states):
+def _expand(budget, states):
     """For each state: (the state, whether it counts for `full_paths`, its next states as [((number
     of the action, number of the outcome), state)], None or (number of the action, what is
     broken))."""
+    model = _model_for(budget)
     found = []
     for raw in states:
         state = load(raw)
         outcomes, failure = [], None
         try:
-            _model.check_progress(state)
+            model.check_progress(state)
         except (Broken, AssertionError) as error:
             failure = None, str(error) or repr(error)
-        for number, action in enumerate(_model.actions(state)):
+        for number, action in enumerate(model.actions(state)):
             try:
-                for which, (_, after) in enumerate(_model.outcomes(state, action)):
+                for which, (_, after) in enumerate(model.outcomes(state, action)):
                     outcomes.append(((number, which), dump(after)))
             except (Broken, AssertionError) as error:
                 failure = failure or (number, str(error) or repr(error))

@@ -4,8 +4,8 @@ Each test breaks the core with a few lines, as real systems had it (docs/protoco
 rules), and names the property that must catch it."""
 
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from multiprocessing.pool import ThreadPool
 
 import pytest
 
@@ -357,7 +357,7 @@ def test_caught_a_cluster_that_makes_no_progress(monkeypatch):
 
 def test_a_violation_says_how_to_see_it_again(monkeypatch, capsys):
     monkeypatch.setattr(election, "reset_timer", never)
-    monkeypatch.setattr(campaign, "Pool", lambda *_: ThreadPool(1))  # which is broken, too
+    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # which is broken, too
     fuzzed = fuzz(1, 0, 2, first_seed=7)
     assert not fuzzed["ok"] and fuzzed["violation"]["seed"] == 7
     assert fuzzed["violation"]["property"] == "liveness"

@@ -1,12 +1,10 @@
 """Runs of the simulator, as `make sim` and `make fuzz` start them."""
 
-import signal
 import sys
 import time
 import traceback
 from collections.abc import Callable
 from functools import partial
-from multiprocessing import Pool
 from random import Random
 
 from raftnow.host_ui.model.recording import RecordingError
@@ -15,6 +13,7 @@ from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 from raftnow.tools.sim.faults import Faults, settle
 from raftnow.tools.sim.histories import judge
 from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.workers import workers
 from raftnow.tools.sim.world import World
 
 MIX = (3, 5, 7)  # numbers of boards; the seed chooses one
@@ -181,8 +180,8 @@ def fuzz(runs: int, boards: int = 0, seconds: float = FAULTS_S, first_seed: int 
     began_s = told_s = time.perf_counter()
     results = []
     one = partial(run, boards=boards, seconds=seconds)
-    with Pool(None, signal.signal, (signal.SIGINT, signal.SIG_IGN)) as pool:
-        for result in pool.imap_unordered(one, range(first_seed, first_seed + runs)):
+    with workers() as pool:
+        for result in pool.map(one, range(first_seed, first_seed + runs)):
             results.append(result)
             if not result["ok"]:
                 break
