@@ -152,11 +152,10 @@ class Board:
 
     def _interrupt(self, wait_s):
         """Raise KeyboardInterrupt in its program, if possible while that sleeps. False if the
-        program has ended meanwhile: at the prompt, the signal would kill the process.
+        program has ended meanwhile.
 
-        A chip raises it between two instructions of the program. Here, it may come while
-        MicroPython has locked its heap: then the board never answers again. That cannot happen
-        while it sleeps."""
+        The fake modules are Python, so an interrupt could tear a call that is atomic on a chip.
+        That cannot happen while the program sleeps."""
         assert self.process is not None
         sleeps, used_s = _work(self.process.pid)
         end_s = used_s + wait_s
@@ -165,7 +164,7 @@ class Board:
             sleeps, used_s = _work(self.process.pid)
         if not self._runs():
             return False
-        self.process.send_signal(signal.SIGINT)
+        self.process.send_signal(signal.SIGUSR2)  # see rigs/run_micropython.py
         return True
 
     def ends(self):
