@@ -4,6 +4,7 @@ import os
 import signal
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 from tests import needs
 
@@ -11,6 +12,12 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts background jobs like this. The programs that tests start and interrupt would
     # ignore Ctrl-C, too.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# Hypothesis would fail a test whose examples take long, as they do on a busy host.
+settings.register_profile(
+    "no time limits", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("no time limits")
 
 # Without Qt, pytest-qt would stop all tests. So pyproject.toml keeps it from loading by itself.
 pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt.plugin"]

@@ -10,7 +10,7 @@ from rigs.interpreter import micropython
 pytestmark = pytest.mark.needs("micropython")
 
 MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py"))
-SLOW = {"test_epochs", "test_gateway", "test_gateway_faults"}
+SLOW = {"test_gateway", "test_gateway_faults"}
 
 
 def run_portable(*names):

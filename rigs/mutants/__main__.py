@@ -1,12 +1,14 @@
-"""Run killers against one mutant: `python -m rigs.mutants KILLER...`.
+"""Run killers against one mutant: `python -m rigs.mutants LIMIT_S KILLER...`.
 
 Standard input is JSON, {"raft/core.py": its mutated source}. For each killer, one line of JSON says
-whether it detected the bug, and what it saw.
+whether it detected the bug, and what it saw. SIGPROF ends the process after LIMIT_S seconds of
+CPU time, so a busy host does not look like a mutant that hangs.
 """
 
 import contextlib
 import json
 import resource
+import signal
 import sys
 
 from raftnow.tools.sim.mutants import MutatedSources
@@ -15,10 +17,11 @@ _MEMORY = 2 << 30  # bytes; a mutant that needs more is detected by its MemoryEr
 
 with contextlib.suppress(OSError, ValueError):  # not every system has this limit
     resource.setrlimit(resource.RLIMIT_AS, (_MEMORY, _MEMORY))
+signal.setitimer(signal.ITIMER_PROF, float(sys.argv[1]))
 sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
 
 from rigs.mutants.killers import judged  # noqa: E402  imports the mutated modules
 
-for killer in sys.argv[1:]:
+for killer in sys.argv[2:]:
     noticed, seen = judged(killer)
     print(json.dumps({"killer": killer, "noticed": noticed, "seen": seen}), flush=True)

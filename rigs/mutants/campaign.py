@@ -4,6 +4,7 @@ about the real core."""
 import json
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import time
@@ -15,7 +16,7 @@ from raftnow.tools.demo import bugs
 from raftnow.tools.sim.mutants import CatalogueError, Mutant, read_catalogue
 
 CATALOGUES = (bugs.MUTANTS, pathlib.Path(__file__).with_name("catalogue.txt"))
-LIMIT_S = 300  # a mutant that takes longer hangs: it counts as noticed
+LIMIT_S = 300  # of CPU time; a mutant that needs more hangs, which counts as detected
 
 
 @dataclass
@@ -83,14 +84,11 @@ def _tried(work):
     mutant, killers = work
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
-    command = [sys.executable, "-m", "rigs.mutants", *killers]
     limit_s = LIMIT_S * (1 + len(killers) // 40)  # the real core is tried with all killers
-    try:
-        done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True, timeout=limit_s)
-    except subprocess.TimeoutExpired as late:
-        done = late
-        trial.hangs = True
-    output, errors = [(text or b"").decode() for text in (done.stdout, done.stderr)]
+    command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
+    done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
+    trial.hangs = done.returncode == -signal.SIGPROF
+    output, errors = done.stdout.decode(), done.stderr.decode()
     answers = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     if len(answers) < len(killers) and not trial.hangs:
         last = (errors.strip().splitlines() or ["it said nothing"])[-1]

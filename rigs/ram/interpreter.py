@@ -14,6 +14,7 @@ import itertools
 import random
 import struct
 import threading
+import time
 from collections.abc import Callable
 
 import unicorn
@@ -117,15 +118,15 @@ class OfficialInterpreter:
             cpu.reg_write(register, argument)
         cpu.reg_write(riscv.UC_RISCV_REG_SP, _STACK)
         cpu.reg_write(riscv.UC_RISCV_REG_RA, _RETURN)
-        limit = threading.Timer(limit_s, cpu.emu_stop)
-        limit.start()
-        why = "it took more than %g s" % limit_s
+        returned = threading.Event()
+        threading.Thread(target=_stop_after, args=(limit_s, cpu, returned)).start()
+        why = "it took more than %g s of CPU time" % limit_s
         try:
             cpu.emu_start(function, _RETURN)
         except UcError:
             why = "it needs something that only a chip has"
         finally:
-            limit.cancel()
+            returned.set()
         at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
         if at != _RETURN:
             raise ProgramError("%sMicroPython stopped at 0x%08x: %s" % (self._text(), at, why))
@@ -246,6 +247,15 @@ def with_firmware(sources: dict[str, bytes]) -> bytes:
     more = {name: build.compiled(name, source) for name, source in sources.items()}
     official = images.get(images.KINDS["ESP32-C3"]).application[1]
     return freeze(official, build.modules() | more)
+
+
+def _stop_after(limit_s: float, cpu: unicorn.Uc, returned: threading.Event) -> None:
+    """Stop an endless loop. The limit is CPU time, which a busy host does not use up; counting
+    instructions would slow the emulator down."""
+    end_s = time.process_time() + limit_s
+    while not returned.wait(0.2):
+        if time.process_time() > end_s:
+            cpu.emu_stop()
 
 
 def _on_new_page(cpu, address: int, access: int, page, _) -> bool:

@@ -30,7 +30,7 @@ BOARDS = 5
 _APART_MS = 200  # between two writes
 _SEED = 8
 _LIMIT_MS = 60_000
-_LIMIT_S = 600  # for a trace, on a busy PC
+_LIMIT_S = 600  # of CPU time, for a trace
 
 # The most bytes that are allowed. 64 bytes of garbage are two tuples with ESP-NOW's counters.
 LIMITS = {"basic_heap_bytes": 54_000, "full_heap_bytes": 65_000, "idle_alloc_bytes": 64}

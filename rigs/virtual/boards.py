@@ -31,6 +31,7 @@ from rigs.virtual.process import Board
 PROMPT = process.PROMPT.decode()
 # How often the serial ports and the watchdogs are checked, s.
 _TURN_S = 0.05
+WAIT_S = 120  # for console output; far more than a board needs on a busy host
 OPTIONS = {"program_us", "erase_us", "ticks_offset_ms", "wifi", "espnow_v2"}
 OPTIONS |= {"leak_after", "torn_every", "has_eui64"}
 
@@ -209,7 +210,7 @@ class VirtualBoards:
             if not board.type(text.encode()):
                 raise VirtualBoardError("%s does not read its serial input" % name)
 
-    def wait_for(self, name, text, timeout_s=20.0, start=0) -> str:
+    def wait_for(self, name, text, timeout_s=WAIT_S, start=0) -> str:
         """Wait until the board has printed `text`; returns its output from byte `start` on."""
         log = self.log(name)
         end = time.monotonic() + timeout_s
@@ -225,7 +226,7 @@ class VirtualBoards:
                 )
             time.sleep(0.005)
 
-    def ask(self, name, line, timeout_s=20.0) -> str:
+    def ask(self, name, line, timeout_s=WAIT_S) -> str:
         """Type a line at MicroPython's prompt, and return what it prints."""
         start = self.log(name).stat().st_size
         self.type(name, line + "\n")

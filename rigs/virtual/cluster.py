@@ -77,6 +77,8 @@ class VirtualCluster:
             self.cluster.boards.append(BoardEntry(collector.mac.hex(), COLLECTOR, 0, is_ready=True))
             self.cluster.save(directory / "cluster.toml")
             self.boards.start_all()
+            # A client gives up on a silent collector sooner than one starts on a busy host.
+            self.boards.wait_for(COLLECTOR, "collector, UDP port")
         except BaseException:
             self.boards.close()
             raise

@@ -35,6 +35,7 @@ from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster, free_port
 from tests import flash_bench
 from tests.flash_bench import Bench
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
 
@@ -60,7 +61,7 @@ def small(tmp_path):
 
 def roles(link):
     """{board: role} as the leader knows them."""
-    reading = link.read(link.wait_leader(20), 10, part=MEMBERS)
+    reading = link.read(link.wait_leader(WAIT_S), WAIT_S, part=MEMBERS)
     return {member: role for member, _, role, _ in reading.values}
 
 
@@ -89,22 +90,22 @@ def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_
         with serial.Board(port) as board:
             assert board.files().keys() == {"/boot.py", "/main.py", "/config.json"}
         with Link.to(cluster) as link:
-            leader = link.wait_leader(20)
-            assert link.set(leader, 2, 34, 10).state == "committed"
+            leader = link.wait_leader(WAIT_S)
+            assert link.set(leader, 2, 34, WAIT_S).state == "committed"
             cut = bench.run("update", *words, names=first, version=2, kill_at=3)
             assert cut.returncode == -9 and "writing MicroPython" in cut.stderr
             broken = next(name for name in first if boards.state(name) != "on")
-            assert link.wait_leader(20) == leader and broken != "board%d" % leader
+            assert link.wait_leader(WAIT_S) == leader and broken != "board%d" % leader
             done = bench.run("flash", *words, names=[broken, *last], version=2)
             assert done.returncode == 0, done.stderr
-            assert link.run(lambda: (link.databases().get(4) or (0, [0] * 5))[1][2] == 34, 20)
+            assert link.run(lambda: (link.databases().get(4) or (0, [0] * 5))[1][2] == 34, WAIT_S)
             assert roles(link)[4] == LEARNER
             done = bench.run("update", *words, names=first, version=2)
             assert done.returncode == 0, done.stderr
             back = re.findall(r"board (\d) is back", done.stderr)
             assert sorted(back) == ["1", "2", "3"] and back[-1] == str(leader), done.stderr
             assert "takes over from board %d" % leader in done.stderr
-            assert link.read(link.wait_leader(20), 10).values[2] == 34
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
             assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
 
 
@@ -151,13 +152,13 @@ def test_a_board_that_forgot_all_joins_and_then_the_end(monkeypatch):
         names = [demo.board(node) for node in (1, 2, 3)]
         there = [Port(demo.boards.port(name)) for name in (*names, "collector")]
         with Link.to(demo.cluster) as link:
-            assert link.set(link.wait_leader(20), 1, 7, 10).state == "committed"
+            assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
             with serial.Board(there[2].name) as board:
                 provision.forget(board)
             assert flash.Flash(file, Said()).run(there[2:3])
             assert Cluster.load(file).boards[2].has_forgotten
-            assert link.read(link.wait_leader(20), 10).values[1] == 7
-            assert link.run(lambda: roles(link)[3] == LEARNER, 20)
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[1] == 7
+            assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
         done = CliRunner().invoke(cli.app, [*words, "--port", there[0].name])
         assert done.exit_code == 1 and "boards 2, 3, the collector still remember it" in done.output

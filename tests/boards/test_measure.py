@@ -12,6 +12,7 @@ from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.air import airtime_us
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -23,11 +24,11 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     with VirtualCluster("measure", nodes=2, erase_us=ERASE_US) as demo:
         boards = [demo.board(node) for node in demo.cluster.nodes]
         with Link.to(demo.cluster) as link:
-            assert link.set(link.wait_leader(20), 2, 34, 10).state == "committed"
+            assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
             words = [word for name in boards for word in ("--port", demo.boards.port(name))]
             done = CliRunner().invoke(cli.app, ["measure", *words])
             assert done.exit_code == 0, done.output
-            reading = link.read(link.wait_leader(20), 10)
+            reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
             assert reading.values[2] == 34, "the journal is as it was"
     (file,) = (tmp_path / measure.FOLDER).glob("measured-*.json")
     text = file.read_text()
@@ -45,14 +46,14 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
 
 def test_a_power_cut_while_a_board_is_measured_costs_no_journal():
     with VirtualCluster("cut", nodes=1) as demo, Link.to(demo.cluster) as link:
-        assert link.set(link.wait_leader(20), 2, 34, 10).state == "committed"
+        assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
         name = demo.board(1)
         with Board(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
             board.run("ringstore.RingStore._erase = None")  # the last step: it never comes
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
-        assert link.read(link.wait_leader(20), 10).values[2] == 34
+        assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
         with Board(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
             assert "(" in board.run("print(flash_us(256))")

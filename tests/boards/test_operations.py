@@ -29,6 +29,7 @@ from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
 from tests.demo_cluster import DemoCluster
 from tests.portable.table import holding
+from tests.waiting import WAIT_S
 
 VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
 
@@ -303,7 +304,7 @@ def test_backup_destroy_restore(tmp_path):
     for life in range(2):
         with VirtualCluster("operations", 3) as demo:
             with Link.to(demo.cluster) as link:
-                link.wait_leader(20)
+                link.wait_leader(WAIT_S)
                 if life == 0:
                     write_and_read(demo)
                     backup.restore(link, VALUES, lambda: None)
@@ -363,7 +364,7 @@ def test_a_cluster_goes_on_without_its_majority():
     with VirtualCluster("recovery", 5) as demo:
         path = demo.boards.directory / "cluster.toml"
         with Link.to(demo.cluster) as link:
-            link.wait_leader(20)
+            link.wait_leader(WAIT_S)
             with pytest.raises(BoardError, match="nothing to recover"):
                 recovery.examine(demo.cluster)
             backup.restore(link, VALUES, lambda: None)
@@ -380,7 +381,7 @@ def test_a_cluster_goes_on_without_its_majority():
         ears = []
         old = Link.to(demo.cluster, ears.append)
         with old, Link.to(cluster) as link:
-            assert link.wait_leader(20) == goes_on
+            assert link.wait_leader(WAIT_S) == goes_on
             backup.restore(link, VALUES | {2: 6}, lambda: None)
             for node in (1, 2, 3):
                 demo.boards.start(demo.board(node))
@@ -390,9 +391,9 @@ def test_a_cluster_goes_on_without_its_majority():
                 databases = link.databases()
                 return [databases.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {2: 6}] * 5
 
-            assert link.run(all_joined, 30), link.databases()
+            assert link.run(all_joined, WAIT_S), link.databases()
             assert link.leader() == goes_on
-            members = link.read(goes_on, 10, part=MEMBERS).values
+            members = link.read(goes_on, WAIT_S, part=MEMBERS).values
         assert {m[0]: (m[1], m[2]) for m in members} == {
             n: (1, VOTER) if n == goes_on else (2, LEARNER) for n in range(1, 6)
         }

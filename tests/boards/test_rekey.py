@@ -13,6 +13,7 @@ from raftnow.raft.message import STALE
 from raftnow.tools.boards import BoardError
 from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
+from tests.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -30,7 +31,7 @@ class Writer(threading.Thread):
         with Link.to(self._cluster) as link:
             while not self._over.is_set():
                 try:
-                    command = link.set(link.wait_leader(30), 0, len(self.written), 5)
+                    command = link.set(link.wait_leader(WAIT_S), 0, len(self.written), 5)
                 except LinkError:
                     continue
                 if command.state == "committed":
@@ -66,14 +67,13 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_key_change():
                 done = rekey(*ports, lost=lost)
                 assert isinstance(done.exception, BoardError) and left in str(done.exception)
                 with Link.to(stolen) as thief:
-                    assert thief.set(thief.wait_leader(20), 1, 6, 5).state == "committed"
+                    assert thief.set(thief.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
             done = rekey("collector")
             assert done.exit_code == 0, done.output
             assert "all boards use the new key" in done.output
             changed = time.monotonic()
-            time.sleep(3)
+            wait_until(lambda: writer.written[-1] > changed + 1)
         gaps = [b - a for a, b in zip(writer.written, writer.written[1:], strict=False)]
-        assert writer.written[-1] > changed + 1
         print("longest gap %.1f s, %d writes" % (max(gaps), len(gaps)))
         with Link(stolen.host, stolen.port, stolen.title, stolen.key) as thief:
             with pytest.raises(LinkError, match="wrong key"):
@@ -82,8 +82,8 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_key_change():
             boards.kill(demo.board(node))
         boards.start_all()
         with Link.to(Cluster.load(file)) as link:
-            assert link.set(link.wait_leader(20), 1, 7, 5).state == "committed"
-            assert link.run(lambda: {1, 2, 3} <= link.client.boards.keys(), 20)
+            assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
+            assert link.run(lambda: {1, 2, 3} <= link.client.boards.keys(), WAIT_S)
             for node in (1, 2, 3):
                 assert link.read(node, 10, STALE, COUNTS).values["key"] > 0, "board 4 is heard"
             assert 4 not in link.client.boards

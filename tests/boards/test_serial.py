@@ -18,6 +18,7 @@ from raftnow.tools.boards import serial
 from raftnow.tools.boards.serial import Board, BoardError
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoards
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -40,7 +41,7 @@ def mpremote(boards, *words):
         [MPREMOTE, "connect", boards.port("board"), *words],
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=WAIT_S,
     )
 
 

@@ -10,6 +10,7 @@ from raftnow.host_ui.client.faults import KINDS, Fault, FaultError, FaultInjecto
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
+from tests.waiting import WAIT_S
 
 SAID = {
     "mute 3 for 10 s": Fault("mute", ((3,),), 100, 10),
@@ -138,17 +139,17 @@ with Link.to(Cluster.load(sys.argv[1])) as link:
 @pytest.mark.needs("micropython")
 def test_a_mute_leader_is_replaced_and_recovers_without_the_pc():
     with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
-        old = link.wait_leader(10)
+        old = link.wait_leader(WAIT_S)
         path = str(running.boards.directory / "cluster.toml")
         command = [sys.executable, "-c", GONE, path, "mute %d for 2 s" % old]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=30)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S)
         assert done.stdout == "board %d: done\n" % old, done.stderr
-        assert link.wait_leader(10, other_than=old) != old
+        assert link.wait_leader(WAIT_S, other_than=old) != old
         seen = link.client.boards[old]
         muted_ms = seen.heard_ms
-        assert link.run(lambda: seen.heard_ms > muted_ms + 1000, 10)
+        assert link.run(lambda: seen.heard_ms > muted_ms + 1000, WAIT_S)
         assert running.boards.boots(running.board(old)) == 1
         words = ["fault", "reboot", str(old), "--cluster", path]
         done = CliRunner().invoke(cli.app, words)
         assert done.exit_code == 0, done.output
-        assert link.run(lambda: running.boards.boots(running.board(old)) == 2, 10)
+        assert link.run(lambda: running.boards.boots(running.board(old)) == 2, WAIT_S)

@@ -7,6 +7,7 @@ import pytest
 
 from raftnow.host_ui.client.link import LinkError
 from raftnow.tools.demo.bugs import BrokenDemo
+from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.slow
 
@@ -17,7 +18,7 @@ def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):
 
     def show(scene):
         if leaders:
-            leaders.append(scene.link.wait_leader(10))
+            leaders.append(scene.link.wait_leader(WAIT_S))
             return
         leaders.append(None)
         scene.simulated.part([[node] for node in scene.nodes])
@@ -28,7 +29,7 @@ def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):
     demo = BrokenDemo("wrong-sum", file=tmp_path / "cluster.toml")
     demo.bug = replace(demo.bug, show=show)
     with demo:
-        end = time.monotonic() + 60
+        end = time.monotonic() + WAIT_S
         while len(leaders) < 2 and time.monotonic() < end:
             time.sleep(0.1)
         assert leaders[1] and all(board.alive for board in demo.world.boards.values())

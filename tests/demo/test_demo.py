@@ -10,8 +10,7 @@ from raftnow.host_ui.client.simulated import SimulatedBoards
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
-
-WAIT_S = 20
+from tests.waiting import WAIT_S
 
 
 def said(*words):
@@ -39,7 +38,8 @@ def test_other_commands_reach_it(demo):
     assert "board 2: done" in said("fault", "pause", "2", "300", "ms", *file)
 
 
-def test_only_one_demo_runs_at_a_time(demo):
+def test_only_one_demo_runs_at_a_time(demo, monkeypatch):
+    monkeypatch.setattr("raftnow.tools.demo.running_demo.ANSWER_S", WAIT_S)
     assert is_running(demo.cluster.path)
     with pytest.raises(DemoError, match="a demo is running already"):
         Demo(3, file=demo.cluster.path)

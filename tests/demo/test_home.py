@@ -9,8 +9,7 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.home import home_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.home import Broker, Person
-
-WAIT_S = 30
+from tests.waiting import WAIT_S
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ from tests import flash_bench
 from tests.flash_bench import Bench
 from tests.page.browser import served
 from tests.page.web_serial import OWN_USB, WebSerial
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
 
@@ -130,6 +131,8 @@ def test_a_chip_with_usb_of_its_own_is_another_device_then(page, bench, folder):
         page.click("#create")
         usb.choice = "board1"
         page.click("#go")
+        # On a busy host, the page asks before the device is there, and the chooser would be empty.
+        wait_until(lambda: usb.is_micropython("board1"))
         page.click("#choose")
         page.wait_for_selector("#go:enabled")
         assert "It is up" in page.inner_text("#outcome"), page.inner_text("#trouble")
@@ -203,7 +206,7 @@ def test_without_a_network_it_says_so_and_tries_again(page, folder):
         page.goto(address + "install/")
         page.context.set_offline(True)
         page.click("#create")
-        page.locator("#trouble").get_by_text("are you online?").wait_for(timeout=10_000)
+        page.locator("#trouble").get_by_text("are you online?").wait_for()
         page.context.set_offline(False)
         page.click("#create")
         page.locator("#title").wait_for()

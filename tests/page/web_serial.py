@@ -288,6 +288,11 @@ class WebSerial:
         """How many bytes pages have sent to a board."""
         return self._plugs[name].sent
 
+    def is_micropython(self, name: str) -> bool:
+        """Return whether a chip with USB of its own has appeared as MicroPython's device."""
+        plug = self._plugs[name]
+        return plug.product == _MICROPYTHON and bool(plug.token)
+
     def pull_at(self, name, count):
         """Pull the cable when pages have sent so many bytes to the board, and not one more."""
         self._plugs[name].cut_at = count

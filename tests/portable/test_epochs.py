@@ -86,6 +86,6 @@ def test_a_collector_begins_new_epochs_too():
     for go in (None, lambda channel: None):
         epochs.clear()
         finder = Finder((1,), KEY, 0, radio, bytes, 0, go, go)
-        for now_ms in range(0, 2 * END_MS, 2**16):
+        for now_ms in range(0, 2 * END_MS, 2**19):  # an epoch ends 2**20 ms before END_MS
             finder.tick(now_ms)
         assert epochs == {0, 1, 2}

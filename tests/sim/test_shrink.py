@@ -1,5 +1,8 @@
 """`make shrink`: a failing run becomes a short scenario, which breaks the same property."""
 
+import itertools
+from types import SimpleNamespace
+
 import pytest
 from typer.testing import CliRunner
 
@@ -13,7 +16,13 @@ from rigs import __main__ as rigs
 from rigs.shrink import NotShrunk, boards_line, shrink
 
 BOARDS, SECONDS = 3, 5
-LIMIT_S = 8
+LIMIT_S = 60  # with the fixture below: attempts
+
+
+@pytest.fixture(autouse=True)
+def each_attempt_takes_a_second(monkeypatch):
+    """So the result does not depend on the speed of the host."""
+    monkeypatch.setattr("rigs.shrink.time", SimpleNamespace(monotonic=itertools.count().__next__))
 
 
 @pytest.fixture

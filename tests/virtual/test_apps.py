@@ -13,6 +13,7 @@ from raftnow.tools.build import ROOT, modules, start_files
 from rigs.virtual.cluster import VirtualCluster
 from tests import app_endings
 from tests.virtual.test_virtual_boards import eventually
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -53,13 +54,13 @@ class Running(VirtualCluster):
 
     def leader(self):
         with self.link() as link:
-            return link.wait_leader(30)
+            return link.wait_leader(WAIT_S)
 
     def console(self, node):
         return self.boards.log(self.board(node)).read_text(errors="replace")
 
     def wait_for(self, node, text, start=0):
-        return self.boards.wait_for(self.board(node), text, 30, start)
+        return self.boards.wait_for(self.board(node), text, WAIT_S, start)
 
     def boots(self):
         return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
@@ -71,7 +72,7 @@ class Running(VirtualCluster):
 
     def commits(self, node, index, value):
         with self.link() as link:
-            command = link.set(node, index, value, 30)
+            command = link.set(node, index, value, WAIT_S)
         assert command.state == "committed", command.text
 
 
@@ -107,9 +108,9 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
         running.boards.kill(running.board(leader))
         left = [int(node != leader) for node in (1, 2, 3)]
         with running.link() as link:
-            link.wait_leader(30, other_than=leader)
+            link.wait_leader(WAIT_S, other_than=leader)
             assert lamps() == left
-            link.set(link.leader(), "lamp", 0, 30)
+            link.set(link.leader(), "lamp", 0, WAIT_S)
         eventually(lambda: lamps() == [0, 0, 0])
 
 
@@ -170,10 +171,12 @@ def test_a_standby_that_sleeps_shows_what_was_set_meanwhile():
 def test_the_rooms_of_a_house_reach_the_goal():
     source = (EXAMPLES / "house.py").read_text().replace("PERIOD_S = 2", "PERIOD_S = 0.1")
     with Running(source) as running, running.link() as link:
-        leader = link.wait_leader(30)
-        assert link.set(leader, "goal", 21, 30).state == "committed"
+        leader = link.wait_leader(WAIT_S)
+        assert link.set(leader, "goal", 21, WAIT_S).state == "committed"
         house = {"goal": 21, "room 1": 21, "room 2": 21, "room 3": 21}
-        eventually(lambda: house.items() <= link.read(link.wait_leader(30), 30).values.items())
+        eventually(
+            lambda: house.items() <= link.read(link.wait_leader(WAIT_S), WAIT_S).values.items()
+        )
 
 
 def test_a_program_that_raises_is_started_again():
@@ -356,16 +359,16 @@ def test_a_program_that_blocks_for_long_is_stopped():
     with Running(BLOCKS) as running:
         heard = []
         with Link.to(running.cluster, heard.append) as link:
-            leader = link.wait_leader(30)
-            link.set(leader, 0, leader, 30)
+            leader = link.wait_leader(WAIT_S)
+            link.set(leader, 0, leader, WAIT_S)
             running.wait_for(leader, "BLOCKS")
             began_ms = clock_ms()
             running.wait_for(leader, SAID)
             assert clock_ms() - began_ms < 1000
             stopped = len(heard)
-            assert link.run(lambda: any(is_ack_of(leader, one) for one in heard[stopped:]), 10)
+            assert link.run(lambda: any(is_ack_of(leader, one) for one in heard[stopped:]), WAIT_S)
             assert clock_ms() - began_ms < 2000
-            assert link.set(leader, 1, 5, 10).state == "committed"
+            assert link.set(leader, 1, 5, WAIT_S).state == "committed"
         problems = [problem["what"] for problem in look(running.cluster)["problems"]]
         assert problems == ["board %d: %s" % (leader, SAID)]
         assert running.boots()[leader - 1] == 1
@@ -432,8 +435,8 @@ def test_frames_that_wait_do_not_count_as_memory_of_the_program():
 def test_a_program_that_takes_the_memory_of_wifi_for_good_is_left_out():
     """The memory cannot be freed: it belongs to a module of the firmware."""
     with Running(HOARDS) as running, running.link() as link:
-        leader = link.wait_leader(30)
-        link.set(leader, 0, leader, 30)
+        leader = link.wait_leader(WAIT_S)
+        link.set(leader, 0, leader, WAIT_S)
         running.wait_for(leader, "it is left out until the next start")
         eventually(lambda: running.boots()[leader - 1] == 2)
         running.commits(leader, 1, 5)
@@ -463,13 +466,13 @@ def test_a_program_in_a_router_s_network_keeps_its_board_on_that_channel():
     """The chip refuses to leave the channel. That has crashed the board when it visited others."""
     router = {"ssid": "home", "key": "eight letters", "channel": 1}
     with Running(JOINS, wifi=router) as running, running.link() as link:
-        link.wait_leader(30)
-        link.set(None, 0, 1, 30)
+        link.wait_leader(WAIT_S)
+        link.set(None, 0, 1, WAIT_S)
         running.wait_for(1, "JOINED")
-        link.order(ORDER_MOVE, 6, 10)
+        link.order(ORDER_MOVE, 6, WAIT_S)
         says = "Wi-Fi is on channel 1: it misses the cluster on channel 6"
         running.wait_for(1, says)
-        assert link.set(None, 0, 2, 30).state == "committed"
+        assert link.set(None, 0, 2, WAIT_S).state == "committed"
         running.commits(1, 0, 3)  # it is back as soon as the program has left the network
         assert running.boots() == [1, 1, 1]
         assert "crash" not in running.console(1)
@@ -479,7 +482,7 @@ def test_a_program_in_a_router_s_network_keeps_its_board_on_that_channel():
 def test_examples_with_parts_run_on_micropython_as_on_simulated_boards(name):
     with VirtualCluster("parts", nodes=1, app=EXAMPLES / (name + ".py")) as running:
         with Link.to(running.cluster) as link:
-            link.wait_leader(30)
+            link.wait_leader(WAIT_S)
             link.run(lambda: False, 3)
         console = running.boards.log("node1").read_text()
     assert ", up" in console and "Error" not in console

@@ -21,6 +21,7 @@ from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.memory_flash import MemoryFlash
 from rigs.virtual import nor
 from rigs.virtual.cluster import VirtualCluster
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -39,13 +40,13 @@ def demo():
 def link(demo):
     demo.boards.air.heal()
     with Link.to(demo.cluster) as link:
-        link.wait_leader(20)
+        link.wait_leader(WAIT_S)
         yield link
 
 
 def committed(link, node, index, value):
     for _ in range(4):
-        command = link.set(node, index, value, 10)
+        command = link.set(node, index, value, WAIT_S)
         if command.state == "committed":
             return command
     raise AssertionError(command.text)
@@ -58,18 +59,18 @@ def wait_equal(link, demo, values):
 
     values = values if isinstance(values, dict) else dict(enumerate(values))
 
-    assert link.run(equal, 20), link.databases()
+    assert link.run(equal, WAIT_S), link.databases()
 
 
 def reset_values(link, demo, values):
     for index, value in enumerate(values):
-        committed(link, link.wait_leader(20), index, value)
+        committed(link, link.wait_leader(WAIT_S), index, value)
     wait_equal(link, demo, values)
 
 
 def test_a_minority_is_cut_off_and_heals(demo, link):
     reset_values(link, demo, [1, 2, 3, 4, 5])
-    leader = link.wait_leader(20)
+    leader = link.wait_leader(WAIT_S)
     follower = next(n for n in demo.cluster.nodes if n != leader)
     majority = [n for n in demo.cluster.nodes if n not in (leader, follower)]
     term_before = link.client.leader[0]
@@ -81,7 +82,7 @@ def test_a_minority_is_cut_off_and_heals(demo, link):
             [*(board(n) for n in majority), "collector"],
         ]
     )
-    assert link.run(lambda: link.client.leader[1] in majority, 20)
+    assert link.run(lambda: link.client.leader[1] in majority, WAIT_S)
     assert link.client.leader[0] > term_before
     assert committed(link, link.client.leader[1], 0, 100).log_term > term_before
     for node in (leader, follower):
@@ -92,19 +93,19 @@ def test_a_minority_is_cut_off_and_heals(demo, link):
     demo.boards.air.heal()
     wait_equal(link, demo, [100, 2, 3, 4, 5])
     # The uncommitted entry is gone: it never shows up later.
-    committed(link, link.wait_leader(20), 2, 7)
+    committed(link, link.wait_leader(WAIT_S), 2, 7)
     wait_equal(link, demo, [100, 2, 7, 4, 5])
 
 
 def test_a_board_that_was_off_for_long_gets_a_snapshot(demo, link):
     """While it is off, there are more writes than a log holds."""
-    leader = link.wait_leader(20)
+    leader = link.wait_leader(WAIT_S)
     sleeper = next(n for n in demo.cluster.nodes if n != leader)
     demo.boards.kill(demo.board(sleeper))
     values = [0, 0, 0, 0, 0]
     for n in range(110):
         values[n % 5] = 1000 + n
-        committed(link, link.wait_leader(20), n % 5, 1000 + n)
+        committed(link, link.wait_leader(WAIT_S), n % 5, 1000 + n)
     chunks = []
 
     def count(heard):
@@ -122,7 +123,7 @@ def test_a_board_that_was_off_for_long_gets_a_snapshot(demo, link):
 
 def members(link, node):
     """The members as board `node` knows them: {id: (incarnation, role)}."""
-    reading = link.read(node, 10, part=MEMBERS)
+    reading = link.read(node, WAIT_S, part=MEMBERS)
     assert reading.values is not None, reading.reason
     return {member: (incarnation, role) for member, incarnation, role, _ in reading.values}
 
@@ -142,7 +143,7 @@ def test_a_board_with_a_damaged_journal_joins_again(demo, link):
     """It may have forgotten a vote. So it does not vote until the leader has let it in as a
     learner, and an order makes it a voter again."""
     reset_values(link, demo, [3, 3, 3, 3, 3])
-    leader = link.wait_leader(20)
+    leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
     board = demo.board(victim)
     assert members(link, victim)[victim] == (1, VOTER)
@@ -150,29 +151,29 @@ def test_a_board_with_a_damaged_journal_joins_again(demo, link):
     flip_a_bit_of_the_journal(demo.boards.image(board))
     begin = demo.boards.log(board).stat().st_size
     demo.boards.start(board)
-    demo.boards.wait_for(board, "damaged", 10, begin)
-    assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), 20)
+    demo.boards.wait_for(board, "damaged", WAIT_S, begin)
+    assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
     committed(link, leader, 0, 30)
     wait_equal(link, demo, [30, 3, 3, 3, 3])
-    link.order(ORDER_PROMOTE, victim, 10)
-    assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), 20)
+    link.order(ORDER_PROMOTE, victim, WAIT_S)
+    assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
     demo.boards.restart(board)
     wait_equal(link, demo, [30, 3, 3, 3, 3])
     assert members(link, victim)[victim] == (2, VOTER), "its new journal knows who it is"
 
 
 def test_a_dead_board_is_removed_and_becomes_a_learner_when_it_returns(demo, link):
-    leader = link.wait_leader(20)
+    leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
     incarnation = members(link, leader)[victim][0]
     demo.boards.kill(demo.board(victim))
-    link.order(ORDER_REMOVE, victim, 10)
-    assert link.run(lambda: members(link, leader)[victim] == (incarnation, REMOVED), 20)
+    link.order(ORDER_REMOVE, victim, WAIT_S)
+    assert link.run(lambda: members(link, leader)[victim] == (incarnation, REMOVED), WAIT_S)
     demo.boards.start(demo.board(victim))
-    assert link.run(lambda: members(link, leader)[victim] == (incarnation, LEARNER), 20)
-    wait_equal(link, demo, link.read(leader, 10).values)
-    link.order(ORDER_PROMOTE, victim, 10)
-    assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), 20)
+    assert link.run(lambda: members(link, leader)[victim] == (incarnation, LEARNER), WAIT_S)
+    wait_equal(link, demo, link.read(leader, WAIT_S).values)
+    link.order(ORDER_PROMOTE, victim, WAIT_S)
+    assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
     with pytest.raises(LinkError, match="too few voters"):
         link.order(ORDER_PROMOTE, victim, 10)
 
@@ -195,7 +196,7 @@ def test_the_command_line(demo, link, tmp_path):
     assert "holds another value" in raftnow("set 2 32 --if 30", 1)
     assert '"values": {"0": 0, "1": 0, "2": 31,' in raftnow("get --board 4 --json")
     assert "whole number" in raftnow("set 2 ON", 1)
-    victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(20))
+    victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(WAIT_S))
     assert raftnow("transfer %d" % victim) == "board %d leads\n" % victim
     boards = json.loads(raftnow("status --json"))["boards"]
     assert [board["member"] for board in boards] == ["voter"] * 5
@@ -208,7 +209,11 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
         taken.bind(("127.0.0.1", 0))
         port = str(taken.getsockname()[1])
         done = subprocess.run(
-            [*RAFTNOW, "demo", "--port", port], cwd=ROOT, capture_output=True, text=True, timeout=60
+            [*RAFTNOW, "demo", "--port", port],
+            cwd=ROOT,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
         )
     assert done.returncode == 1
     assert done.stderr == (
@@ -230,7 +235,7 @@ def test_the_demo_without_a_screen_prints_lines_and_leaves_no_process():
     )
     assert any("leads term" in line for line in demo.stdout)
     demo.send_signal(signal.SIGINT)
-    _, complaints = demo.communicate(timeout=30)
+    _, complaints = demo.communicate(timeout=WAIT_S)
     assert demo.returncode == 0 and "Traceback" not in complaints, complaints
     mine = subprocess.run(["ps", "-eo", "args"], capture_output=True, text=True).stdout
     assert "virtual/demo" not in mine

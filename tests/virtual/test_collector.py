@@ -17,6 +17,7 @@ from raftnow.raft.auth import KeyRing
 from raftnow.raft.message import APPEND, ORDER
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.cluster import VirtualCluster, free_port
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -34,7 +35,7 @@ def demo():
 @pytest.fixture
 def link(demo):
     with Link.to(demo.cluster) as link:
-        link.wait_leader(20)
+        link.wait_leader(WAIT_S)
         yield link
 
 
@@ -55,7 +56,7 @@ def reach(demo, port, host="127.0.0.1"):
 
 def write(link, value):
     for _ in range(5):
-        command = link.set(link.wait_leader(20), 0, value, 10)
+        command = link.set(link.wait_leader(WAIT_S), 0, value, WAIT_S)
         if command.state == "committed":
             return
     raise AssertionError(command.text)
@@ -63,7 +64,7 @@ def write(link, value):
 
 def test_a_collector_is_found_without_an_address(demo, link):
     with reach(demo, demo.cluster.port, "") as finding:
-        assert finding.wait_leader(5) and finding.host == "127.0.0.1"
+        assert finding.wait_leader(WAIT_S) and finding.host == "127.0.0.1"
         write(finding, 5)
     with Link("", demo.cluster.port, "another cluster", demo.cluster.key) as other:
         assert not other.run(lambda: other.client.subscription.heard_ms, 1)
@@ -78,14 +79,16 @@ def test_boards_follow_a_collector_whose_router_moves(demo, link):
         demo.boards.move_router(6)
         began = time.monotonic()
         client = routed.client
-        assert routed.run(lambda: client.subscription.channel == 6, 10)
+        assert routed.run(lambda: client.subscription.channel == 6, WAIT_S)
         there_ms = clock_ms()
-        assert routed.run(lambda: max(b.heard_ms for b in client.boards.values()) > there_ms, 30)
+        assert routed.run(
+            lambda: max(b.heard_ms for b in client.boards.values()) > there_ms, WAIT_S
+        )
         took_s = time.monotonic() - began
         print("heard on the new channel after %.1f s" % took_s)
         write(routed, 2)
     # The other collector makes a network of its own: it goes where the boards are.
-    assert link.run(lambda: link.client.subscription.channel == 6 and link.leader(), 15)
+    assert link.run(lambda: link.client.subscription.channel == 6 and link.leader(), WAIT_S)
     demo.boards.kill("routed")
 
 
@@ -101,10 +104,10 @@ def test_an_order_moves_the_cluster_and_a_serial_collector_finds_it(demo, link, 
         with reach(demo, port) as by_serial:
             write(by_serial, 3)
             with reach(demo, port) as other:
-                assert other.wait_leader(20) and other.client.subscription.lost == 0
+                assert other.wait_leader(WAIT_S) and other.client.subscription.lost == 0
             by_serial.run(lambda: False, 0.5)  # if they had drawn the same id, it takes another now
-            by_serial.order(ORDER_MOVE, 11, 10)
-            assert by_serial.run(lambda: by_serial.client.subscription.channel == 11, 15)
+            by_serial.order(ORDER_MOVE, 11, WAIT_S)
+            assert by_serial.run(lambda: by_serial.client.subscription.channel == 11, WAIT_S)
             write(by_serial, 4)
             assert by_serial.client.subscription.lost == 0
             demo.boards.unplug("usb")

@@ -8,10 +8,9 @@ from raftnow.raft.message import STALE
 from raftnow.tools.boards import status
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.home import Broker, Person, until
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "broker")]
-
-WAIT_S = 30
 
 
 @pytest.fixture

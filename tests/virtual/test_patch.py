@@ -9,6 +9,7 @@ from raftnow.tools.boards import BoardError, patch, provision
 from raftnow.tools.boards.serial import Board
 from raftnow.tools.build import FOLDERS, ROOT, modules
 from rigs.virtual.cluster import VirtualCluster
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -45,13 +46,13 @@ class Room(VirtualCluster):
     def restart(self, node):
         size = self.boards.log(self.board(node)).stat().st_size
         self.boards.restart(self.board(node))
-        self.boards.wait_for(self.board(node), ", up", 20, size)
+        self.boards.wait_for(self.board(node), ", up", WAIT_S, size)
 
 
 def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
     steps = []
     with Room(tmp_path) as room, Link.to(room.cluster) as link:
-        link.wait_leader(20)
+        link.wait_leader(WAIT_S)
         good, bad = room.changed("good", "print('MENDED')"), room.changed("bad", "self.none()")
         patch.update(link, steps.append, good)
         assert room.mended() == [1, 2, 3] and room.boots() == [2, 2, 2]
@@ -83,7 +84,7 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
 def test_a_patch_with_which_no_leader_is_found_is_given_up(tmp_path):
     """Otherwise, it could not be removed by radio."""
     with Room(tmp_path) as room, Link.to(room.cluster) as link:
-        link.wait_leader(20)
+        link.wait_leader(WAIT_S)
         head = "    def send(self, frame):\n"
         mute = room.changed("mute", "return True", "firmware/radio/espnow.py", head)
         programs = mute / "firmware/programs/current.py"

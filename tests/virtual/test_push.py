@@ -18,6 +18,7 @@ from raftnow.tools.cli import programs
 from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.virtual.test_virtual_boards import eventually
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -160,7 +161,7 @@ def test_no_program_stops_a_board_for_good(room):
         bad = Program("my lamp.py", image, number_of(sha256(image).digest()))
         members = link.present()
         send(link, bad, list(members))
-        link.order(ORDER_RUN, bad.number, 10)
+        link.order(ORDER_RUN, bad.number, WAIT_S)
 
         def is_back():
             found = programs.look(link, members).values()

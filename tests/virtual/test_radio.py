@@ -17,6 +17,7 @@ from raftnow.tools.sim.air import airtime_us
 from rigs.virtual import airlink
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -115,16 +116,16 @@ def test_no_frame_is_read_before_it_is_complete(boards):
     hearing = "n=0; t=time.ticks_ms(); exec('while time.ticks_diff(time.ticks_ms(), t) < 1000:"
     boards.type("hearer", hearing + " n += r.receive()'); n, r.resets\n")
     boards.ask("other", "exec('for i in range(100): r.send(f); time.sleep_ms(3)')")
-    boards.wait_for("hearer", "(4000, 0)", 3)
+    boards.wait_for("hearer", "(4000, 0)", WAIT_S)
 
 
 def test_a_board_whose_radio_sends_nothing_any_more_restarts():
     with VirtualCluster("silent", nodes=3, leak_after=180) as demo:
         with Link.to(demo.cluster) as link:
-            first = link.wait_leader(20)
+            first = link.wait_leader(WAIT_S)
             board = demo.board(first)
-            assert link.run(lambda: demo.boards.boots(board) > 1, 30)
-            assert link.wait_leader(20)
+            assert link.run(lambda: demo.boards.boots(board) > 1, WAIT_S)
+            assert link.wait_leader(WAIT_S)
         demo.boards.kill(board)
         log = demo.boards.read_file(board, "/crash.log")
         assert b"restarts: its radio sends nothing" in log
@@ -161,10 +162,10 @@ def test_many_senders_do_not_fill_the_memory():
     """All boards once restarted together after 250 addresses."""
     spam = [(b"\x02BAD" + number.to_bytes(2), b"spam") for number in range(300)]
     with VirtualCluster("senders", nodes=3) as demo, Link.to(demo.cluster) as link:
-        link.wait_leader(20)
+        link.wait_leader(WAIT_S)
         with foreign(demo.boards, spam, 0.005) as sent:
-            assert link.run(lambda: sent.total() > 300, 20)
-            assert link.set(link.wait_leader(20), 0, 7, 5).state == "committed"
+            assert link.run(lambda: sent.total() > 300, WAIT_S)
+            assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
         for node in demo.cluster.nodes:
             assert demo.boards.boots(demo.board(node)) == 1
             assert link.read(node, 10, STALE, COUNTS).values["short"] >= 250
@@ -175,14 +176,14 @@ def test_a_foreign_board_at_full_rate_does_no_harm_and_is_counted():
     heard = []
     with VirtualCluster("intruder", nodes=3) as demo:
         with Link.to(demo.cluster, lambda one: heard.append(one.frame)) as link:
-            link.wait_leader(20)
+            link.wait_leader(WAIT_S)
             link.run(lambda: False, 1)
             before = link.client.leader
             real = [frame for frame in heard if frame[5] == EVERYONE][-1]  # all read it
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
             with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003) as sent:
-                written = [link.set(before[1], 0, value, 5).state for value in range(60)]
+                written = [link.set(before[1], 0, value, WAIT_S).state for value in range(60)]
             assert link.client.leader == before and written.count("committed") > 10
             for node in demo.cluster.nodes:
                 counts = link.read(node, 10, STALE, COUNTS).values

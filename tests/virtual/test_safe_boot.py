@@ -11,6 +11,7 @@ from raftnow.host_ui.client.cluster import Cluster
 from raftnow.tools.build import ROOT, compiled, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
 from rigs.virtual.cluster import free_port
+from tests.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -49,7 +50,7 @@ def frozen(planted=None):
 
 def prompt(boards, start=0):
     """Wait for the prompt; returns the console from byte `start` on."""
-    return boards.wait_for("board", PROMPT, 60, start)
+    return boards.wait_for("board", PROMPT, WAIT_S, start)
 
 
 def log(boards):
@@ -63,7 +64,7 @@ def mended(boards, files=None):
     boards.write_files("board", files or {})
     begin = boards.log("board").stat().st_size
     boards.start("board")
-    boards.wait_for("board", "node 1, up", 20, begin)
+    boards.wait_for("board", "node 1, up", WAIT_S, begin)
 
 
 def in_step(text):
@@ -224,12 +225,12 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     for _ in range(MANY + 1):
         begin = boards.log("board").stat().st_size if boards.boots("board") else 0
         boards.start("board")
-        boards.wait_for("board", "node 1, up", 20, begin)
+        boards.wait_for("board", "node 1, up", WAIT_S, begin)
         boards.type("board", "\x03")
         assert "stopped from the keyboard" in prompt(boards, begin)
         begin = boards.log("board").stat().st_size
         boards.type("board", "import machine; machine.reset()\n")
-        boards.wait_for("board", "node 1, up", 20, begin)
+        boards.wait_for("board", "node 1, up", WAIT_S, begin)
         boards.kill("board")
     with pytest.raises(VirtualBoardError, match="ENOENT"):
         boards.read_file("board", LOG)
@@ -282,7 +283,7 @@ def test_a_collector_has_a_watchdog_too(boards):
     begin = boards.log("board").stat().st_size
     boards.flash("board", modules())
     boards.start("board")
-    boards.wait_for("board", "collector, UDP port", 20, begin)
+    boards.wait_for("board", "collector, UDP port", WAIT_S, begin)
     boots = boards.boots("board")
     time.sleep(2.5)
     assert boards.boots("board") == boots
@@ -325,7 +326,7 @@ def test_the_led_shows_the_leader_and_is_off_at_the_prompt(boards, led_low, shin
     add(boards, led=2, led_low=led_low)
     boards.start("board")
     boards.wait_for("board", "node 1, up")
-    time.sleep(1)
+    wait_until(lambda: levels(boards, 1) == {shines})  # it has become the leader
     assert levels(boards, 2.2) == {shines}
     boards.type("board", "\x03")
     prompt(boards)

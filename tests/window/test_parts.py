@@ -3,6 +3,7 @@
 import pytest
 from PyQt6.QtCore import Qt
 
+from raftnow.host_ui.client.simulated import State
 from raftnow.tools.demo.demo import Demo
 from tests.window.test_viewer import open_window  # noqa: F401
 
@@ -47,16 +48,17 @@ def click(window, qtbot, *which, share=0.5, **how):
     qtbot.mouseClick(window.picture, LEFT, pos=at.toPoint(), **how)
 
 
-def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
-    lit = []
-
+def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monkeypatch):
     def lamp():
-        lit.append(shown(window, 2, "lamp", 2, "level"))
-        return lit[-1]
+        return shown(window, 2, "lamp", 2, "level")
 
+    # A busy host may not paint while a short click lasts, so look at all that the viewer receives.
+    received, read = [], State.read
+    monkeypatch.setattr(State, "read", lambda *how: received.append(read(*how)) or received[-1])
+    lit = {"kind": "lamp", "pin": 2, "level": 1}
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lamp)
-    qtbot.waitUntil(lambda: not lamp())
+    qtbot.waitUntil(lambda: any(lit in state.boards[2] for state in received))
+    qtbot.waitUntil(lambda: lit not in received[-1].boards[2] and not lamp())
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
     qtbot.waitUntil(lamp)
     qtbot.wait(500)

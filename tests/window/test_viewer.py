@@ -166,9 +166,10 @@ def test_a_change_with_unknown_outcome_can_be_repeated_and_is_made_once(
     window, qtbot, cluster, monkeypatch
 ):
     do(window, qtbot, "set", 0, 1)  # it opens a session
-    monkeypatch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
     cluster.network.loses = is_forward
-    assert "unknown" in do(window, qtbot, "add", 2, 4)
+    with monkeypatch.context() as patch:
+        patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
+        assert "unknown" in do(window, qtbot, "add", 2, 4)
     place = window.form.command.session, window.form.command.sequence
     cluster.network.loses = lambda datagram: False
     qtbot.mouseClick(window.form.again, Qt.MouseButton.LeftButton)

@@ -8,6 +8,7 @@ import pytest
 
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
 
@@ -30,7 +31,7 @@ def test_a_change_typed_into_the_form_is_seen_in_all_columns(tmp_path):
 
     path = tmp_path / "demo.png"
     subprocess.run(
-        [*SCREEN, "-c", PICTURE, path], cwd=ROOT, env=ENVIRONMENT, timeout=60, check=True
+        [*SCREEN, "-c", PICTURE, path], cwd=ROOT, env=ENVIRONMENT, timeout=WAIT_S, check=True
     )
     image = QImage(str(path))
     assert image.width() >= 1100 and image.height() >= 700
@@ -63,7 +64,7 @@ main.main()
 def test_the_demo_ends_with_its_window(how):
     command = [*SCREEN, "-c", USER, "demo", "--port", "0", how]
     done = subprocess.run(
-        command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=60
+        command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=WAIT_S
     )
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
