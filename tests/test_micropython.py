@@ -6,11 +6,12 @@ import pytest
 
 from raftnow.tools.build import ROOT, modules
 from rigs.interpreter import micropython
+from tests.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
 
 MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py"))
-SLOW = {"test_gateway", "test_gateway_faults"}
+SLOW = {"test_epochs", "test_gateway", "test_gateway_faults", "test_peers"}
 
 
 def run_portable(*names):
@@ -20,9 +21,7 @@ def run_portable(*names):
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
 
 
-@pytest.mark.parametrize(
-    "module", [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in MODULES]
-)
+@pytest.mark.parametrize("module", slow_except(set(MODULES) - SLOW, MODULES))
 def test_on_micropython(module):
     done = run_portable(module)
     assert done.returncode == 0, done.stdout + done.stderr

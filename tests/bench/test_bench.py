@@ -97,6 +97,7 @@ def test_a_write_costs_less_if_others_wait():
     assert calls_for(32) < calls_for(16) < 50
 
 
+@pytest.mark.slow
 def test_a_board_that_missed_more_than_the_log_keeps_gets_a_snapshot():
     near, many_near, far, many_far = benchmarks.catch_up(((3, 0), (400, 0)), 7, 1)["rows"]
     assert near["snapshots"] == many_near["snapshots"] == 0
@@ -125,6 +126,7 @@ def test_a_board_gets_each_piece_of_a_snapshot_once():
     assert sum(kind == APPEND and is_long for kind, is_long in kinds) <= 3 * len(off)
 
 
+@pytest.mark.slow
 def test_a_leader_stays_in_layouts_where_all_hear_each_other():
     near, *_, lossy = layouts.layouts(minutes=0.2)["rows"]
     assert near["changes_an_hour"] == 0 < near["acks_a_second"] and lossy["layout"].startswith("60")

@@ -13,6 +13,7 @@ from raftnow.tools.boards.application import Application
 from raftnow.tools.boards.firmware import firmware_image
 from raftnow.tools.boards.freeze import Interpreter, freeze
 from raftnow.tools.cli import main as cli
+from tests.marks import slow_except
 
 pytestmark = pytest.mark.needs("images")
 
@@ -25,7 +26,7 @@ def official(chip):
     return images.get(images.KINDS[chip])
 
 
-@pytest.mark.parametrize("chip", images.KINDS)
+@pytest.mark.parametrize("chip", slow_except(["ESP32", "ESP32-C3"], images.KINDS))
 def test_the_firmware_is_in_the_image_and_hardly_anything_else_changes(chip):
     """tests/test_official.py shows that MicroPython can read our tables."""
     release = official(chip)
@@ -98,7 +99,7 @@ def test_a_dry_run_needs_no_board(monkeypatch):
     assert "ESP32: MicroPython v1.27.0 with our firmware, 1" in done.stderr
 
 
-@pytest.mark.parametrize("chip", images.KINDS)
+@pytest.mark.parametrize("chip", slow_except(["ESP32"], images.KINDS))
 def test_an_application_can_extend_beyond_the_stock_partition(chip):
     """The added pages must also be free in the chip's address space."""
     size = partitions.APPLICATION.size - HEADROOM - len(official(chip).application[1])

@@ -72,6 +72,7 @@ def test_a_change_is_made_and_a_wrong_one_is_explained():
     browsed(script)
 
 
+@pytest.mark.slow
 def test_a_page_is_told_that_the_cluster_is_away():
     async def script(browser):
         screen = await socket(browser)

@@ -122,6 +122,7 @@ def test_caught_replacing_in_place_and_keeping_the_tail(monkeypatch):
     caught("log matching", swarm, 3)
 
 
+@pytest.mark.slow
 def test_caught_committing_entries_that_do_not_match(monkeypatch):
     def on_append(raft, message):
         replication.on_append(raft, message)
@@ -369,6 +370,7 @@ def test_a_violation_says_how_to_see_it_again(monkeypatch, capsys):
 
 
 @pytest.mark.parametrize("seed", (1, 2, 3))
+@pytest.mark.slow
 def test_a_leader_that_stood_still_for_500_ms_returns_no_old_data(seed):
     """It may be a garbage collection or a flash erase. The checks would notice two leaders and old
     data."""

@@ -14,6 +14,7 @@ from raftnow.tools.sim.scenario import Scenario, ScenarioError
 from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
 from rigs import __main__ as rigs
 from rigs.shrink import NotShrunk, boards_line, shrink
+from tests.marks import slow_except
 
 BOARDS, SECONDS = 3, 5
 LIMIT_S = 60  # with the fixture below: attempts
@@ -66,6 +67,7 @@ def test_a_failing_seed_becomes_a_short_scenario_that_breaks_the_same(
     assert played(text, tmp_path).splitlines()[-1].startswith("safe; ")
 
 
+@pytest.mark.slow
 def test_a_board_that_fails_is_shrunk_too(monkeypatch):
     def fails(raft, target):
         raise ZeroDivisionError("planted")
@@ -100,7 +102,7 @@ def test_a_file_that_cannot_be_read_gives_an_error(words):
     assert refused.exit_code == 1 and "cannot read" in refused.stderr
 
 
-@pytest.mark.parametrize("seed", range(1, 13))
+@pytest.mark.parametrize("seed", slow_except([1], range(1, 13)))
 def test_a_transcript_can_be_played_as_a_scenario(seed):
     """Each action of a run is written as a line of a scenario. Played again, it gives the same
     line."""

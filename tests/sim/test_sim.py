@@ -42,6 +42,7 @@ def write(world, me, index, value):
 # Determinism.
 
 
+@pytest.mark.slow
 def test_a_seed_gives_the_same_run_in_any_process():
     code = (
         "import json; from raftnow.tools.sim.campaign import run; print(json.dumps(run(4, 5, 5)))"
@@ -102,6 +103,7 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
     assert not result["ok"] and "installed" in result["rare"] and "violation" not in result
 
 
+@pytest.mark.slow
 def test_the_end_of_a_run_waits_until_all_logs_are_equal():
     """Here, an entry had not reached all boards when the logs were compared."""
     assert run(930000512, 7, 30)["ok"]
