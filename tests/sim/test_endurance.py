@@ -6,9 +6,8 @@ from raftnow.firmware.membership import peers
 from raftnow.firmware.membership.peers import Peers
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.sessions import client_name
-from raftnow.tools.sim import campaign
 from raftnow.tools.sim.checks import Violation
-from raftnow.tools.sim.endurance import SHORT_S, TIMERS, Endurance
+from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.world import World
 
@@ -67,7 +66,17 @@ def test_an_unheard_follower_without_witnesses_is_noticed(monkeypatch):
 def test_a_long_phase_outlasts_every_timer():
     expired = set()
     for seed in range(10):
-        expired |= endure(range(seed, seed + 1), campaign.endurance_seconds(0))
+        expired |= endure(range(seed, seed + 1), LONG_S)
         if expired == set(TIMERS):
             return
     pytest.fail("never expired: %s" % (set(TIMERS) - expired))
+
+
+@pytest.mark.slow
+def test_a_follower_that_the_leader_cannot_hear_keeps_following():
+    world = World(1, 3)
+    settle(world)
+    leader = world.leader()
+    follower = world.boards[leader % 3 + 1]
+    world.cut(follower.id, leader)
+    assert not world.run_until_true(lambda: follower.raft.leader != leader, 1000 * LONG_S)
