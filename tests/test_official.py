@@ -22,7 +22,7 @@ ARGUMENTS_AT = 0x20000000
 # These tests take 6 seconds or more each in the emulated processor, so they are left out.
 SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
 SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ringstore"}
-SLOW |= {"snapshot"}
+SLOW |= {"peers", "snapshot"}
 # These need files or sockets, which are missing there.
 FILES = {"gateway", "gateway_faults", "crashes", "own_machine"}
 
