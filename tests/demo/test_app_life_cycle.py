@@ -18,6 +18,11 @@ from tests.portable.table import told
 IDLE = "async def main(cluster):\n    print('idle')\n"
 RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
 CRASHES_THE_NODE = "async def main(cluster):\n    cluster._driver.step = None\n"
+CRASHES_THE_RUNNER = """
+import sys
+async def main(cluster):
+    raise type("Odd", (Exception,), {"__str__": lambda self: sys.exit()})
+"""
 LEARNER = 4
 
 
@@ -160,7 +165,7 @@ def test_any_exception_is_reported_and_the_node_stays_up(statement):
     assert report.error.startswith("app.py") and not report.failed and boots(world) == [1]
 
 
-@pytest.mark.parametrize("source", [RESETS, CRASHES_THE_NODE])
+@pytest.mark.parametrize("source", [RESETS, CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
     world, said = runs(source, 3)
     world.run(5000)

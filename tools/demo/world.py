@@ -157,7 +157,10 @@ class LiveWorld(World):
         for board in list(self.boards.values()):
             if board.alive and board.busy_until_us <= self.now_us:
                 board.wake_up(self.now_us)
-                board.run_program(board.driver)
+                try:
+                    board.run_program(board.driver)
+                except (Exception, SystemExit) as error:  # it ends this node, not the demo
+                    self._fails(board, error)
                 if board.alive:  # the app may have restarted the node, or put it to sleep
                     self._wake(board)
 
