@@ -79,6 +79,7 @@ ENDINGS = {
         "cluster.on_change(block); await cluster.add(0, 1)",
         "app.py line 27 " + _BLOCKED,
     ),
+    "nested loop": ("asyncio.get_event_loop().run_forever()", "app.py line 32: RuntimeError"),
     "light sleep": (
         "import machine; machine.lightsleep()",
         "app.py line 32: RuntimeError: this would switch off the radio",

@@ -23,6 +23,7 @@ _OURS = ("asyncio", "raftnow")  # modules that stay loaded
 
 # The originals of the functions that are replaced while an app runs.
 _create_task = asyncio.create_task
+_run_until_complete = asyncio.core.run_until_complete  # type: ignore[not in the stubs]
 _power_functions = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
 
@@ -64,7 +65,7 @@ class BoardPlatform(Platform):
             while True:
                 turns = self._alternate(run, watch)
                 try:
-                    asyncio.get_event_loop().run_until_complete(_create_task(turns))
+                    _run_until_complete(_create_task(turns))
                     return
                 except BaseException as error:  # from a callback, or an interrupt between tasks
                     if not (watch.is_running or watch.is_interrupting):
@@ -74,7 +75,7 @@ class BoardPlatform(Platform):
                     turns.close()
         finally:
             watch.close()
-            _replace(_create_task, _power_functions)
+            _replace(_create_task, _run_until_complete, _power_functions)
 
     async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task is not one of the app's."""
@@ -113,7 +114,7 @@ class BoardPlatform(Platform):
     def open(self, run: Run) -> None:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
-        _replace(run.create_task, run.power_functions())
+        _replace(run.create_task, _reject_nested_loop, run.power_functions())
 
     def close(self) -> bool:
         asyncio.new_event_loop()
@@ -172,10 +173,16 @@ class BoardPlatform(Platform):
         self._keep_reserve()  # the app may have deleted files meanwhile
 
 
-def _replace(create_task, power_functions: dict) -> None:
+def _reject_nested_loop(*arguments) -> None:
+    """As CPython does. The node's task would end in the inner loop, which might never return."""
+    raise RuntimeError("the event loop is already running: use await instead of asyncio.run")
+
+
+def _replace(create_task, run_until_complete, power_functions: dict) -> None:
     """Install these functions where apps and asyncio itself look for them. On the ESP32, `machine`
     is a Python module around the built-in one, so it can be changed."""
     asyncio.create_task = asyncio.core.create_task = create_task  # type: ignore[not in the stubs]
+    asyncio.core.run_until_complete = run_until_complete  # type: ignore[not in the stubs]
     for name, function in power_functions.items():
         setattr(machine, name, function)
     sys.modules["umachine"] = machine  # this old name would import the built-in module
