@@ -15,6 +15,7 @@ Changes are made one at a time, in the order of their arrival.
 import json
 from binascii import unhexlify
 
+from raftnow.firmware.config_values import is_decimal
 from raftnow.firmware.home.mqtt import OBEY, SEE, WANTED_MAX, Client
 from raftnow.raft import message as codes
 from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_place, set_command
@@ -352,7 +353,7 @@ def typed(present, text):
         return text
     whole, _, rest = text.strip().partition(".")
     digits = whole[1:] if whole[:1] in ("-", "+") else whole
-    if digits.isdigit() and not rest.strip("0"):
+    if is_decimal(digits) and not rest.strip("0"):
         return int(whole)
     if present is None:
         return text

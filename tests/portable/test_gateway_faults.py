@@ -1,6 +1,6 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
-from raftnow.firmware.home.entities import Home, identifier, level, place_of
+from raftnow.firmware.home.entities import Home, identifier, level, place_of, typed
 from raftnow.firmware.home.gateway import SERVES
 from raftnow.firmware.home.mqtt import WANTED_MAX
 from raftnow.raft import membership
@@ -394,3 +394,7 @@ def test_removed_node_loses_its_entity():
     house.at_leader(membership.order, number, REMOVED)
     house.run(3000)
     assert config not in house.broker.kept and house.told("board/%d" % number) is None
+
+
+def test_only_ascii_digits_make_a_number():
+    assert [typed(None, text) for text in ("3", "²", "٣")] == [3, "²", "٣"]
