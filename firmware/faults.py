@@ -64,7 +64,7 @@ class Faults:
     def __getattr__(self, name):
         return getattr(self._radio, name)
 
-    def obey(self, driver, message):
+    def obey(self, raft, message):
         """Begin the fault that the FAULT `message` asks for. Returns the outcome for the PC (of
         raft.message)."""
         if len(message.data) < _HEAD:
@@ -72,7 +72,6 @@ class Faults:
         amount, lasts_s = unpack_from("<HH", message.data)
         until_ms = self._clock_ms() + 1000 * min(lasts_s, LASTS_MAX_S)
         what = message.order
-        raft = driver.raft
         if what == HEAL:
             self._mute = (0, 0)
             self._deaf.clear()

@@ -43,13 +43,14 @@ class Led:
         self._step = -1
         self._on = None
 
-    def show(self, driver, now_ms):
-        """Switch the LED if it is time. Call this often."""
+    def show(self, raft, joining, now_ms):
+        """Show the state of `raft` and `joining` (a firmware.membership.join.Joining), if it is
+        time. Call this often."""
         step = now_ms // STEP_MS
         if step == self._step:
             return
         self._step = step
-        on = is_on(pattern_of(driver.raft, driver.joining.takes_part()), now_ms)
+        on = is_on(pattern_of(raft, joining.takes_part()), now_ms)
         if on != self._on:
             self._on = on
             self._switch(on)

@@ -2,11 +2,9 @@
 
 from raftnow.firmware import admin
 from raftnow.firmware.health import counts
-from raftnow.firmware.radio.neighbours import Neighbours
 from raftnow.raft import membership
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy, NotLeader
-from raftnow.raft.wire import FREE_IN_STATUS
 
 _CHANGES = {
     admin.ORDER_REMOVE: codes.REMOVED,
@@ -17,23 +15,43 @@ _ORDERS = range(admin.ORDER_REMOVE, admin.ORDER_SERVES + 1)  # to the leader
 
 
 class Requests:
-    """The requests to the board of `driver`, a firmware.driver.Driver."""
+    """Passes each request to the part of the node that it concerns.
 
-    def __init__(self, driver):
-        self._driver = driver
-        self.neighbours = None  # None until somebody asks
+    Args:
+        replica: A firmware.replica.Replica.
+        status: A firmware.status.Status.
+        programs: A firmware.programs.current.Programs.
+        channels: A firmware.radio.channels.Channels, or None.
+        gateway: A firmware.home.gateway.Gateway, or None.
+        neighbours: A firmware.radio.neighbours.Neighbours.
+        faults: A firmware.faults.Faults, or None.
+        store: The journal's firmware.storage.store.Store.
+        encode_counts: Returns the node's frame counters, encoded by firmware.health.counts.
+    """
+
+    def __init__(
+        self,
+        replica,
+        *,
+        status,
+        programs,
+        channels,
+        gateway,
+        neighbours,
+        faults,
+        store,
+        encode_counts,
+    ):
+        self._replica = replica
+        self._status = status
+        self._programs = programs
+        self._channels = channels
+        self._gateway = gateway
+        self._neighbours = neighbours
+        self._faults = faults
+        self._store = store
+        self._encode_counts = encode_counts
         self._accepted = None  # the PC whose order was accepted last, and that order's number
-
-    def listen(self):
-        """Start to count how well other boards are heard; returns the Neighbours."""
-        if self.neighbours is None:
-            self.neighbours = Neighbours()
-        return self.neighbours
-
-    def announce(self, part):
-        """Send a STATUS with `part` to everybody, without a POLL."""
-        self._send_status(codes.EVERYONE, 0, part, 0, self._driver.now_ms())
-        self._driver.touched = True
 
     def on_order(self, message):
         """Handle an ORDER or a FAULT. ACCEPTED means that the change has begun. If that answer gets
@@ -44,41 +62,43 @@ class Requests:
             return  # boards expect no answer, and repeat the order if necessary
         if code == codes.ACCEPTED:
             self._accepted = asker
-        self._driver.proposals.send_outcome(asker, code, 0, 0)
+        self._replica.proposals.send_outcome(asker, code, 0, 0)
 
     def _obey(self, message):
         """Only the leader can change the cluster."""
-        driver = self._driver
+        raft = self._replica.raft
         if message.type == codes.FAULT:
-            return admin.NO_FAULTS if driver.faults is None else driver.faults.obey(driver, message)
+            return admin.NO_FAULTS if self._faults is None else self._faults.obey(raft, message)
         if message.order == admin.ORDER_TRANSFER:
             try:
-                driver.raft.transfer(message.member)
+                raft.transfer(message.member)
             except NotLeader:
                 return codes.NO_LEADER
             except ValueError:
                 return admin.NOT_A_VOTER
         elif message.order == admin.ORDER_RESTART:
-            driver.programs.restart(message.member)
+            self._programs.restart(message.member)
         elif message.order not in _ORDERS:
             return admin.BAD_ORDER
-        elif driver.raft.role != codes.LEADER:
+        elif raft.role != codes.LEADER:
             return codes.NO_LEADER
         else:
             try:
                 if message.order in _CHANGES:
-                    membership.order(driver.raft, message.member, _CHANGES[message.order])
+                    membership.order(raft, message.member, _CHANGES[message.order])
                 elif message.order in (admin.ORDER_RUN, admin.ORDER_PATCH):
-                    driver.programs.order(message.order, message.member)
+                    self._programs.order(message.order, message.member)
                 elif message.order == admin.ORDER_FAILS:
-                    driver.programs.note_failure(message.sender, message.member)
+                    self._programs.note_failure(message.sender, message.member)
                 elif message.order == admin.ORDER_SERVES:
-                    if driver.gateway is not None:
-                        driver.gateway.hear(message.src, message.member)
+                    if self._gateway is not None:
+                        self._gateway.hear(message.src, message.member)
+                elif self._channels is None:
+                    return admin.BAD_CHANGE
                 elif message.src < codes.FIRST_PC:
-                    driver.channels.move(message.member)
+                    self._channels.move(message.member)
                 else:
-                    driver.channels.order(message.member)
+                    self._channels.order(message.member)
             except (membership.NotNow, Busy):
                 return admin.NOT_NOW
             except ValueError:
@@ -87,10 +107,10 @@ class Requests:
 
     def on_poll(self, message, now_ms):
         """Answer a POLL at once, or as soon as the state machine is new enough for its level."""
-        driver = self._driver
+        replica = self._replica
         dst, request, offset, part = message.src, message.request, message.offset, message.part
         if part == admin.PIECES:
-            driver.programs.deployment().on_poll(message)
+            self._programs.deployment().on_poll(message)
             return
         if message.level == codes.STALE:
             self._send_status(dst, request, part, offset, now_ms)
@@ -99,47 +119,30 @@ class Requests:
 
         def done(code):
             if code == codes.COMMITTED:
-                self._send_status(dst, request, part, offset, driver.raft.now_ms)
+                self._send_status(dst, request, part, offset, replica.raft.now_ms)
             else:
-                driver.proposals.send_outcome(asker, code, 0, 0)
+                replica.proposals.send_outcome(asker, code, 0, 0)
 
-        driver.reads.begin(done, message.level, asker)
+        replica.reads.begin(done, message.level, asker)
 
     def _send_status(self, dst, request, part, offset, now_ms):
-        driver = self._driver
-        raft = driver.raft
         if part == admin.MEMBERS:
-            image = raft.configuration.encode()
+            image = self._replica.raft.configuration.encode()
         elif part == admin.WEAR:
-            image = counts.encode_wear(driver.journal.store, (now_ms - driver.started_ms) // 1000)
+            image = counts.encode_wear(self._store, self._status.uptime_s(now_ms))
         elif part == admin.COUNTS:
-            image = counts.encode(driver.codec.drops, driver.refused, driver.radio.counts())
+            image = self._encode_counts()
         elif part == admin.NEIGHBOURS:
-            image = self.listen().encode()
+            self._neighbours.listen()
+            image = self._neighbours.encode()
         elif part == admin.PROGRAM:
-            image = driver.programs.status(now_ms)
+            image = self._programs.status(now_ms)
         elif part == admin.HOME:
-            image = b"" if driver.gateway is None else driver.gateway.told()
+            image = b"" if self._gateway is None else self._gateway.told()
         elif part == admin.FIRMWARE:
             from raftnow.firmware.programs import patches
 
             image = patches.status()
         else:
-            image = driver.machine.snapshot()
-        status = raft.outbox.add(codes.STATUS, dst, raft.term)
-        status.request = request
-        status.role = raft.role
-        status.leader = raft.leader
-        status.vote = raft.vote & 0xFF
-        status.last_index = raft.log.last_index
-        status.last_term = raft.log.last_term
-        status.durable_index = raft.log.durable_index
-        status.commit_index = raft.commit_index
-        status.applied_index = raft.applied_index
-        status.digest = driver.digest()
-        status.uptime_s = (now_ms - driver.started_ms) // 1000
-        status.heap = driver.heap_units()
-        status.part = part
-        status.total = len(image)
-        status.offset = min(offset, len(image))
-        status.data = image[status.offset : status.offset + FREE_IN_STATUS]
+            image = self._replica.machine.snapshot()
+        self._status.send(dst, request, part, image, offset, now_ms)

@@ -13,7 +13,6 @@ from raftnow.firmware.health import supervisor
 from raftnow.firmware.led import Led
 from raftnow.firmware.membership.identity import Identity
 from raftnow.firmware.node import Node
-from raftnow.firmware.radio.channels import Channels
 from raftnow.firmware.radio.espnow import Radio, random_below
 from raftnow.firmware.storage.files import Files
 from raftnow.firmware.storage.journal import Journal
@@ -44,17 +43,18 @@ def start(collect):
 
 def _run(node):
     """Run the node, and beside it the program that this board is to run, if there is one."""
+    replica, programs = node.driver.replica, node.driver.programs
     is_start = True
     try:
         while True:
-            if node.driver.programs.runs or _has_program():
+            if programs.runs or _has_program():
                 # With asyncio, which only programs need.
                 from raftnow.firmware.programs.board_runner import BoardPlatform
 
-                BoardPlatform(node, is_start).run_until_replaced()
+                BoardPlatform(node, replica, programs, is_start).run_until_replaced()
             else:
-                node.driver.programs.started("")
-                node.run(node.driver.programs.runs)
+                programs.started("")
+                node.run(programs.runs)
             is_start = False
     finally:
         node.stop()
@@ -77,27 +77,29 @@ def member(config):
         faults = Faults(
             radio, clock_ms, random_below, time.sleep_ms, supervisor.restart, pause_max_ms
         )
-    watchdog.feed()
-    driver = Driver(
-        config,
-        faults or radio,
-        Journal(RingStore(esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0])),
-        config.new_machine(),
-        identity,
-        supervisor.clock.now_ms,
-        os.urandom,
-        random_below,
-        gc.mem_free,
-        faults,
-    )
-    driver.use_channels(Channels(driver, radio, identity.keep_channel))
-    driver.use_programs(Files(), supervisor.restart)
+    router = None
     if config.home is not None:
-        from raftnow.firmware.home.gateway import Gateway
         from raftnow.firmware.home.wifi import Router
 
         router = Router(radio, config.home.wifi, config.home.wifi_password)
-        driver.use_gateway(Gateway(driver, config.home, router))
+    partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
+    watchdog.feed()
+    driver = Driver(
+        config,
+        radio=faults or radio,
+        journal=Journal(RingStore(partition)),
+        machine=config.new_machine(),
+        identity=identity,
+        files=Files(),
+        clock_ms=supervisor.clock.now_ms,
+        random_bytes=os.urandom,
+        random_below=random_below,
+        free_heap=gc.mem_free,
+        restart=supervisor.restart,
+        tuner=radio,
+        router=router,
+        faults=faults,
+    )
     watchdog.feed()
     node = Node(driver, radio, watchdog, led)
     driver.start()

@@ -141,3 +141,34 @@ def test_the_core_is_read_in_an_hour():
 def test_comments_and_docstrings_do_not_count_as_code():
     text = '"""Two\nlines."""\n\n# why\nNAME = """a\nb"""\n\n\ndef go():\n    """It goes."""\n'
     assert code_lines(text + "    # soon\n    return NAME  # now\n") == 4
+
+
+def test_no_part_of_a_node_knows_the_driver():
+    users = set()
+    for path in BOARD_FILES:
+        for node in ast.walk(ast.parse(path.read_text())):
+            name = getattr(node, "id", None) or getattr(node, "attr", "")
+            if name.lstrip("_").lower() == "driver":
+                users.add(path.relative_to(ROOT).as_posix())
+    assert users == {"firmware/driver.py", "firmware/node.py", "firmware/start.py"}
+
+
+def unnoticed_changes(text: str) -> list[str]:
+    """The calls and assignments in `text` that may change the core without waking the driver."""
+    found = []
+    for node in ast.walk(ast.parse(text)):
+        if isinstance(node, ast.Call):
+            found.append(ast.unparse(node.func))
+        elif isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
+            found.append(ast.unparse(node))
+    core = re.compile(r"(^|\.)_?(raft|proposals|reads)\.(?!(is_current|heard_recently)$)")
+    return [name for name in found if core.search(name)]
+
+
+def test_code_between_steps_changes_the_core_only_through_the_replica():
+    wrong = "self._raft.share(x); raft.outbox.add(x); raft.role = 1; replica.reads.begin(x)"
+    assert len(unnoticed_changes(wrong)) == 4
+    paths = [ROOT / "firmware/cluster.py", ROOT / "firmware/node.py"]
+    paths += [*ROOT.glob("firmware/home/*.py"), *ROOT.glob("firmware/programs/*runner.py")]
+    for path in paths:
+        assert unnoticed_changes(path.read_text()) == [], "%s: use Replica.for_update" % path.name

@@ -44,12 +44,13 @@ _OPTIONS: dict[str, dict] = {
 
 
 class Home:
-    """One connection to the broker. `driver`: a firmware.driver.Driver; `settings`: a
-    firmware.home.gateway.Settings; `stream`: a firmware.home.mqtt.Stream; `writer`: a
-    firmware.home.gateway.Writer."""
+    """One connection to the broker. `replica`: a firmware.replica.Replica; `neighbours`: a
+    firmware.radio.neighbours.Neighbours; `settings`: a firmware.home.gateway.Settings; `stream`: a
+    firmware.home.mqtt.Stream; `writer`: a firmware.home.gateway.Writer."""
 
-    def __init__(self, driver, settings, stream, writer):
-        self._driver = driver
+    def __init__(self, replica, neighbours, settings, stream, writer):
+        self._replica = replica
+        self._neighbours = neighbours
         self._writer = writer
         self._things = settings.things
         self._room = settings.room
@@ -69,7 +70,7 @@ class Home:
         self._ask_ms = 0  # when to propose it again
         will = self._base + "online", "offline"
         user = settings.user, settings.password
-        self._client = Client(stream, self._id, user, will, _GONE_S, driver.now_ms())
+        self._client = Client(stream, self._id, user, will, _GONE_S, replica.now_ms())
 
     def turn(self, now_ms):
         """Take a few messages of the broker, and send it one that it lacks. Raises
@@ -105,7 +106,7 @@ class Home:
 
     def _value(self, place):
         """The value of `place`. A switch that nobody has used is off."""
-        value = self._driver.machine.values.get(place)
+        value = self._replica.machine.values.get(place)
         if value is None and self._things.get(place, {}).get("component") == "switch":
             return 0
         return value
@@ -113,12 +114,12 @@ class Home:
     def _tell_place(self):
         """Send the next place that has changed; False at the end of a pass over all of them. The
         search continues where it stopped, so that a busy key does not starve the others."""
-        applied_index = self._driver.raft.applied_index
+        applied_index = self._replica.raft.applied_index
         if self._index == applied_index:
             return False
         told = self._told
         position = 0
-        for places in (self._driver.machine.values, self._things, told):
+        for places in (self._replica.machine.values, self._things, told):
             for place in places:
                 position += 1
                 if position <= self._position:
@@ -194,15 +195,15 @@ class Home:
 
     def _tell_health(self):
         """Send who leads, and which boards were heard recently."""
-        raft = self._driver.raft
-        neighbours = self._driver.requests.listen()
+        raft = self._replica.raft
+        self._neighbours.listen()
         boards = self._members()
         self._tell_state(0, "leader", str(raft.leader or "none"))
         for board in boards:
             if not self._client.has_room():
                 return  # the others have their turn at the next look
             one = self._health.setdefault(board, [0, 0, None])
-            frames = neighbours.count(board)
+            frames = self._neighbours.count(board)
             one[1] = 0 if frames != one[0] or board == raft.me else one[1] + 1
             one[0] = frames
             is_new = one[2] is None
@@ -227,7 +228,7 @@ class Home:
 
     def _members(self) -> set:
         """The ids of all voters and learners."""
-        configuration = self._driver.raft.configuration
+        configuration = self._replica.raft.configuration
         return {who & 0xFF for who in configuration.voters + configuration.learners}
 
     def _forget_node(self, node: int) -> None:
@@ -330,7 +331,7 @@ class Home:
             if not text:
                 raise ValueError("there is no text")
             place = place_of(name)
-            command = set_command(place, typed(self._driver.machine.values.get(place), text))
+            command = set_command(place, typed(self._replica.machine.values.get(place), text))
         except ValueError as error:
             self._finish(str(error))
             return

@@ -110,29 +110,38 @@ class Writer:
         result: The result code of the last write; None while it is under way.
     """
 
-    def __init__(self, driver) -> None:
-        self._driver = driver
+    def __init__(self, replica) -> None:
+        self._replica = replica
         self.appointment = 0
         self.result: int | None = codes.COMMITTED
 
     def write(self, command: bytes) -> None:
         """Propose `command`. Call this only while `result` is not None."""
         self.result = None
-        self._driver.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
+        self._replica.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
 
     def _on_result(self, code: int, index: int, term: int) -> None:
         self.result = code
 
 
 class Gateway:
-    """`driver`: a firmware.driver.Driver; `settings`: a Settings; `router`: a
-    firmware.home.wifi.Router, or a simulated one."""
+    """One node's part in serving the broker. It runs between the steps of the driver.
 
-    def __init__(self, driver, settings, router):
-        self._driver = driver
+    Args:
+        replica: A firmware.replica.Replica.
+        channels: A firmware.radio.channels.Channels.
+        neighbours: A firmware.radio.neighbours.Neighbours.
+        settings: A Settings.
+        router: A firmware.home.wifi.Router, or a simulated one.
+    """
+
+    def __init__(self, replica, channels, neighbours, settings, router):
+        self._replica = replica
+        self._channels = channels
+        self._neighbours = neighbours
         self._settings = settings
         self._router = router
-        self._writer = Writer(driver)
+        self._writer = Writer(replica)
         self._due_ms = 0
         # While this board is named.
         self._task = None  # the generator `_serve`
@@ -152,7 +161,7 @@ class Gateway:
 
     def turn(self, now_ms):
         """Do what is due. Call this often; it never waits."""
-        raft = self._driver.raft
+        raft = self._replica.raft
         if self._task is not None:
             self._go_on(self._task, now_ms)
         if now_ms < self._due_ms:
@@ -175,7 +184,7 @@ class Gateway:
 
     def _appointment(self) -> int:
         """The latest appointment that this node has applied; 0: there was none."""
-        return self._driver.raft.sessions.shared[GATEWAY]
+        return self._replica.raft.sessions.shared[GATEWAY]
 
     # The leader.
 
@@ -202,11 +211,11 @@ class Gateway:
         chosen = ([who for who in able if who > server] + able)[0]
         if chosen != server:
             number = ((self._appointment() >> 8) + 1) % _APPOINTMENTS
+            shared = with_field(raft.sessions.shared, GATEWAY, chosen | number << 8)
             try:
-                raft.share(with_field(raft.sessions.shared, GATEWAY, chosen | number << 8))
+                self._replica.for_update().share(shared)
             except Busy:
                 return
-            self._driver.touched = True
         self._named, self._named_ms, self._said = chosen, now_ms, None
         self._tries += 1
         if self._last & 0xFF == SERVES:
@@ -226,7 +235,7 @@ class Gateway:
         """Leader: board `who` (id) reports `word`."""
         if who == self._named:
             self._said = self._last = word
-            self._told_ms = self._driver.now_ms()
+            self._told_ms = self._replica.now_ms()
             if word & 0xFF == SERVES:
                 self._tries = 0
 
@@ -234,30 +243,29 @@ class Gateway:
         """The leader's answer to a POLL for HOME: see `read_status`."""
         if self._named is None:
             return b""
-        return pack(_STATUS, self._named, self._driver.channels.home, self._last)
+        return pack(_STATUS, self._named, self._channels.home, self._last)
 
     # The board that is named.
 
     def is_named(self):
         """True if this board is to serve, as far as it knows."""
-        raft = self._driver.raft
-        is_led = self._driver.now_ms() - self._led_ms < _CUT_OFF_MS
+        raft = self._replica.raft
+        is_led = self._replica.now_ms() - self._led_ms < _CUT_OFF_MS
         return is_led and self._appointment() & 0xFF == raft.me
 
     def _tell(self, raft, now_ms):
         word = self._word
         if word == SERVES:
-            served_s = (self._driver.now_ms() - self._since_ms) // 1000
+            served_s = (self._replica.now_ms() - self._since_ms) // 1000
             word = SERVES | min(served_s, _SERVED_MAX_S) << 8
         self._tell_ms = now_ms + _TELL_MS
         if raft.role == codes.LEADER:
             self.hear(raft.me, word)
         elif raft.leader != codes.NOBODY:
-            order = raft.outbox.add(codes.ORDER, raft.leader, raft.term)
+            order = self._replica.for_update().outbox.add(codes.ORDER, raft.leader, raft.term)
             order.request = 0
             order.order = admin.ORDER_SERVES
             order.member = word
-            self._driver.touched = True
 
     def _say(self, kind, number=0):
         word = kind | number << 8
@@ -286,7 +294,6 @@ class Gateway:
     def _serve(self):
         """Serve while this board is named. A generator that yields while it waits, as are those
         below."""
-        driver = self._driver
         # A board that was off may believe that it is still named.
         yield from self._catch_up()
         if not self.is_named():
@@ -298,55 +305,55 @@ class Gateway:
                 yield from self._serve_broker()
         finally:
             self._since_ms = None
-            self._router.leave(driver.channels.home)
+            self._router.leave(self._channels.home)
 
     def _catch_up(self):
         """Apply all that was committed before now."""
         answers = []
         while answers != [codes.COMMITTED] and self.is_named():
             answers.clear()
-            self._driver.read(answers.append)
+            self._replica.read(answers.append)
             yield  # even if the answer is there: it may be BUSY
             while not answers:
                 yield
 
     def _wait(self, is_done, ms):
         """Wait until `is_done()`, at most `ms`; True if it is done."""
-        end_ms = self._driver.now_ms() + ms
+        end_ms = self._replica.now_ms() + ms
         while not is_done():
-            if self._driver.now_ms() >= end_ms:
+            if self._replica.now_ms() >= end_ms:
                 return False
             yield
         return True
 
     def _join(self):
         """Join the router's network, and have the cluster on its channel."""
-        router, channels = self._router, self._driver.channels
+        router, channels = self._router, self._channels
         for _ in range(2):
             yield from self._search()
             channel = router.settle()
             if channel == channels.home:
                 return
             router.leave(channels.home)
-            channels.call(channel, self._driver.now_ms())
+            channels.call(channel, self._replica.now_ms())
             yield from self._wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
         raise Trouble(FAR_CHANNEL, channel)
 
     def _search(self):
         """Find the router and join its network. This node is deaf until it has found it."""
-        driver, router = self._driver, self._router
-        raft = driver.raft
+        replica, router = self._replica, self._router
+        raft = replica.raft
         is_needed = yield from self._majority_needs_us()
         # If the majority needs us, this read needs our ack: the leader's quorum timer starts anew.
         yield from self._catch_up()
         if not self.is_named() or raft.role == codes.LEADER and raft.configuration.majority > 1:
             raise Trouble(TRIES)
-        began_ms = driver.now_ms()
+        began_ms = replica.now_ms()
         # After that, one heartbeat has to reach us, and our ack the leader.
         deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
         router.join()
         while not router.is_in():
-            now_ms = driver.now_ms()
+            now_ms = replica.now_ms()
             if is_needed and now_ms - max(began_ms, raft.heard_leader_ms) >= deaf_max_ms:
                 raise Trouble(NEEDED)
             if now_ms - began_ms >= _ROUTER_MS:
@@ -355,11 +362,12 @@ class Gateway:
 
     def _majority_needs_us(self):
         """True unless we overhear a majority of the other voters within an election timeout."""
-        raft = self._driver.raft
+        raft = self._replica.raft
         configuration = raft.configuration
         if raft.identity not in configuration.voters or configuration.majority == 1:
             return False
-        count = self._driver.requests.listen().count
+        self._neighbours.listen()
+        count = self._neighbours.count
         before = {who & 0xFF: count(who & 0xFF) for who in configuration.voters}
 
         def others_suffice():
@@ -372,19 +380,19 @@ class Gateway:
         from raftnow.firmware.home.entities import Home
         from raftnow.firmware.home.mqtt import Refused
 
-        driver = self._driver
+        replica = self._replica
         stream = None
         appointment = self._writer.appointment = self._appointment()
         try:
             stream = self._router.connect(self._settings.broker, self._settings.port)
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
-            home = Home(driver, self._settings, stream, self._writer)
+            home = Home(replica, self._neighbours, self._settings, stream, self._writer)
             # So `home` never sees the result FENCED: the broker keeps that change for the next one.
             while self._appointment() == appointment and self.is_named() and self._router.is_in():
-                home.turn(driver.now_ms())
+                home.turn(replica.now_ms())
                 if home.is_served and self._word != SERVES:
-                    self._since_ms = driver.now_ms()
+                    self._since_ms = replica.now_ms()
                     self._say(SERVES)
                 yield
         except Refused as error:

@@ -49,30 +49,34 @@ class MustRejoin(Exception):
 
 
 class LaterGenerations:
-    """Notices if cluster `name` was recovered without the board of `driver`."""
+    """Notices if cluster `name` was recovered without this node. The other arguments are as the
+    driver has them; `channels` may be None."""
 
-    def __init__(self, driver, name, chip):
-        self._driver = driver
+    def __init__(self, name, chip, raft, codec, radio, journal, channels):
+        self._raft = raft
+        self._codec = codec
+        self._radio = radio
+        self._journal = journal
+        self._channels = channels
         self._chip = chip
-        first = driver.journal.generation
+        first = journal.generation
         self._hashes = [cluster_hash(title(name, first + i)) for i in range(1, _KNOWN)]
         self._probe = None  # made when a later generation is first heard: it takes memory
 
     def hear(self, length, now_ms):
         """A frame of another cluster has arrived. Raises MustRejoin, with an empty journal, if it
         proves that a later generation of ours has a leader."""
-        driver = self._driver
-        cluster = driver.radio.frame[2] | driver.radio.frame[3] << 8
+        cluster = self._radio.frame[2] | self._radio.frame[3] << 8
         if cluster not in self._hashes:
             return
         if self._probe is None:
-            self._probe = Probe(driver.codec, driver.radio, self._chip)
-        answer = self._probe.hear(cluster, length, driver.raft, now_ms)
-        if answer == _ASKED and driver.channels is not None:
-            driver.channels.stay(now_ms)
+            self._probe = Probe(self._codec, self._radio, self._chip)
+        answer = self._probe.hear(cluster, length, self._raft, now_ms)
+        if answer == _ASKED and self._channels is not None:
+            self._channels.stay(now_ms)
         if answer == _HAS_LEADER:
-            driver.journal.generation += 1 + self._hashes.index(cluster)
-            driver.journal.reset(driver.codec.src, 0, self._chip)
+            self._journal.generation += 1 + self._hashes.index(cluster)
+            self._journal.reset(self._codec.src, 0, self._chip)
             raise MustRejoin()
 
 

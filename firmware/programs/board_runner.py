@@ -31,15 +31,18 @@ class BoardPlatform(Platform):
     """Runs the current app beside `node`, a firmware.node.Node.
 
     Args:
+        replica: The node's firmware.replica.Replica.
+        programs: The node's firmware.programs.current.Programs.
         is_boot: True if this is the first app since the board has started.
     """
 
-    def __init__(self, node, is_boot: bool):
+    def __init__(self, node, replica, programs, is_boot: bool):
         self._node = node
+        self._files = programs.files
         self._modules = _others()
         self._is_mounted = False
         self._stopper: stopper.Stopper | None = None
-        self._runner = Runner(node.driver, self, supervisor.get_crashes(), is_boot)
+        self._runner = Runner(replica, programs, self, supervisor.get_crashes(), is_boot)
 
     def run_until_replaced(self) -> None:
         """Run the node and the app until another app has to run."""
@@ -98,7 +101,7 @@ class BoardPlatform(Platform):
 
     def _keep_reserve(self) -> None:
         """Reserve flash for the next program, as this one may fill the rest."""
-        for _ in self._node.driver.programs.files.keep_reserve():
+        for _ in self._files.keep_reserve():
             self._node.step()
 
     # The methods of Platform.
@@ -109,7 +112,7 @@ class BoardPlatform(Platform):
         from raftnow.firmware.programs import program_files
 
         self._is_mounted = True
-        return program_files.mount(self._node.driver.programs.files, number)
+        return program_files.mount(self._files, number)
 
     def open(self, run: Run) -> None:
         loop = asyncio.new_event_loop()

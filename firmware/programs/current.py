@@ -34,14 +34,16 @@ _TRIAL_MS = const(30_000)  # a PC waits longer than this for a board to come bac
 
 
 class Programs:
-    """Program and patch of the board of `driver`. `files`: a firmware.storage.files.Files;
-    `numbers`: a firmware.storage.nvs.Numbers; `restart(why)`: reset the chip.
+    """Program and patch of one node. `replica`: a firmware.replica.Replica; `status`: a
+    firmware.status.Status; `files`: a firmware.storage.files.Files; `numbers`: a
+    firmware.storage.nvs.Numbers; `restart(why)`: reset the chip.
 
     `runs`: number of the program that this board has to run, 0 if the cluster has given it none.
     """
 
-    def __init__(self, driver, files, numbers, restart):
-        self._driver = driver
+    def __init__(self, replica, status, files, numbers, restart):
+        self._replica = replica
+        self._status = status
         self.files = files
         self._numbers = numbers
         self._restart = restart
@@ -52,7 +54,7 @@ class Programs:
 
             if not program_files.is_whole(files, self.runs):
                 self.runs = 0
-        self._since_ms = driver.now_ms()
+        self._since_ms = replica.now_ms()
         self._module = ""  # name of the module that runs, empty if none does
         self._error = b""  # what went wrong with it
         self.rollback_error = b""  # what went wrong with the newer program that was given up
@@ -67,7 +69,7 @@ class Programs:
 
     def tick(self, now_ms):
         """Do what is due; return when there is more to do."""
-        raft = self._driver.raft
+        raft = self._replica.raft
         shared = raft.sessions.shared
         program, before, patch = shared[APP], shared[PREVIOUS_APP], shared[PATCH]
         missing = 0
@@ -101,8 +103,13 @@ class Programs:
         if self._deployment is None:
             from raftnow.firmware.programs.deploy import Deployment
 
-            self._deployment = Deployment(self._driver, self.files)
+            self._deployment = Deployment(
+                self._replica.raft, self.files, lambda: self.runs, self._on_push
+            )
         return self._deployment
+
+    def _on_push(self) -> None:
+        self.rollback_error = b""
 
     def _change(self, program, before, now_ms):
         self._numbers.set(nvs.PROGRAM, program)
@@ -117,7 +124,7 @@ class Programs:
 
     def is_outdated(self) -> bool:
         """True if the cluster runs another app than this node, which is still fetching it."""
-        return self._driver.raft.sessions.shared[APP] != self.runs
+        return self._replica.raft.sessions.shared[APP] != self.runs
 
     # What the runner of programs reports.
 
@@ -131,7 +138,8 @@ class Programs:
         """The program has failed with the error `text`. Tells everybody now, and each PC that asks
         later. Cuts `text` to fit into a frame. Empty: the error is over."""
         self._error = text.replace("\n", " ").encode()[:FREE_IN_STATUS]
-        self._driver.requests.announce(admin.PROGRAM)
+        now_ms = self._replica.now_ms()
+        self._status.announce(admin.PROGRAM, self.status(now_ms), now_ms)
 
     def status(self, now_ms):
         """The answer to a POLL for PROGRAM: HEAD, the bits of missing pieces, the name of the
@@ -139,7 +147,7 @@ class Programs:
         and the error of that app follow. Both errors are cut to fit into one frame."""
         deployment = self._deployment
         coming, missing, free_kb = (0, b"", 0) if deployment is None else deployment.progress()
-        shared = self._driver.raft.sessions.shared
+        shared = self._replica.raft.sessions.shared
         program, before = shared[APP], shared[PREVIOUS_APP]
         since_s = (now_ms - self._since_ms) // 1000
         head = pack(HEAD, self.runs, program, before, coming, since_s, free_kb, len(missing))
@@ -163,7 +171,7 @@ class Programs:
         if self.runs and self._numbers.get(nvs.GOOD_PROGRAM) != self.runs:
             self._reports_left = _REPORTS
             self._report_ms = 0
-            self._driver.touched = True
+            self._replica.wake()  # so that `tick` reports it at once
 
     def _report_failure(self, raft, now_ms):
         if now_ms >= self._report_ms:
@@ -185,7 +193,7 @@ class Programs:
         this board does not have it: then perhaps no board has it any more."""
         if not self.deployment().holds(number):
             raise Busy()
-        raft = self._driver.raft
+        raft = self._replica.raft
         shared = raft.sessions.shared
         if order == admin.ORDER_RUN and number != shared[APP]:
             raft.share(with_field(with_field(shared, PREVIOUS_APP, shared[APP]), APP, number))
@@ -194,7 +202,7 @@ class Programs:
 
     def note_failure(self, who, number):
         """Leader: program `number` does not work on the board with identity `who`."""
-        raft = self._driver.raft
+        raft = self._replica.raft
         shared = raft.sessions.shared
         program, before = shared[APP], shared[PREVIOUS_APP]
         if not number == program == self.runs or number == before:
@@ -216,14 +224,14 @@ class Programs:
 
         if patches.installed != number:
             self._restart_with = number
-            self._restart_ms = self._driver.now_ms() + _ANSWER_MS  # first, the PC gets its answer
+            self._restart_ms = self._replica.now_ms() + _ANSWER_MS  # first, the PC gets its answer
 
     def _judge_patch(self, now_ms):
         """The patch is used for the first time. If this board finds no leader with it, it restarts
         without: nobody could correct the patch by radio."""
-        if self._driver.raft.leader != codes.NOBODY:
+        if self._replica.raft.leader != codes.NOBODY:
             self._numbers.set(nvs.GOOD_PATCH, self._patch)
             self._is_on_trial = False
-        elif now_ms - self._driver.started_ms >= _TRIAL_MS:
+        elif now_ms - self._replica.started_ms >= _TRIAL_MS:
             self._numbers.set(nvs.PATCH, -self._patch)
             self._restart("with patch %d it finds no leader" % self._patch)

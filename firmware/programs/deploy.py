@@ -32,10 +32,19 @@ _PUSH_MS = const(3000)  # a PC that has sent nothing for this time has given up
 
 
 class Deployment:
-    """What the board of `driver` does to get programs. `files`: a firmware.storage.files.Files."""
+    """What one node does to get apps and patches.
 
-    def __init__(self, driver, files):
-        self._driver = driver
+    Args:
+        raft: The core.
+        files: A firmware.storage.files.Files.
+        running: Returns the number of the app that this node runs.
+        on_push: Is called when a client begins to send another app or patch.
+    """
+
+    def __init__(self, raft, files, running, on_push):
+        self._raft = raft
+        self._running = running
+        self._on_push = on_push
         self._files = files
         # Numbers of the complete programs; the one that was wanted last is at the end.
         self._complete = program_files.numbers(files)
@@ -78,7 +87,7 @@ class Deployment:
 
     def on_piece(self, message):
         """Handle a PIECE."""
-        number, now_ms = message.digest, self._driver.raft.now_ms
+        number, now_ms = message.digest, self._raft.now_ms
         if self._check is not None:
             return
         if number != self._wanted:
@@ -87,7 +96,7 @@ class Deployment:
             if is_busy or message.src < codes.FIRST_PC:
                 return
             self._want(number)
-            self._driver.programs.rollback_error = b""
+            self._on_push()
         if self.holds(number):
             return
         try:
@@ -102,7 +111,7 @@ class Deployment:
             if self._download.lacks(message.offset):  # if not, it may be a recording
                 self._tries = 0
                 # At a random time, so that boards that lack the same piece do not ask together.
-                self._due_ms = now_ms + _PAUSE_MS + self._driver.raft.random_below(_PAUSE_MS)
+                self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
                 if message.src >= codes.FIRST_PC:
                     self._pushed_ms = now_ms
             if self._download.take(message.offset, message.data):
@@ -127,10 +136,9 @@ class Deployment:
         These stay: the one that runs, those that the cluster may run or return to, and the one that
         was wanted last, as its PC may not have ordered it yet. All stay while this board does not
         know what the cluster runs."""
-        driver = self._driver
-        if not driver.raft.is_current():
+        if not self._raft.is_current():
             return
-        kept = self._complete[-1:] + [driver.programs.runs] + list(driver.raft.sessions.shared)
+        kept = self._complete[-1:] + [self._running()] + list(self._raft.sessions.shared)
         for number in self._complete[:]:
             if number not in kept:
                 self._complete.remove(number)
@@ -138,7 +146,7 @@ class Deployment:
 
     def _ask(self, number, now_ms):
         """Ask a board for the next piece: always the same board, as long as it answers."""
-        raft = self._driver.raft
+        raft = self._raft
         if number != self._wanted:
             self._want(number)
         self._due_ms = now_ms + (_RARELY_MS if self._tries >= _TRIES_MAX else _ANSWER_MS)
@@ -166,7 +174,7 @@ class Deployment:
             data = program.read(message.offset)
         except program_files.DAMAGES:  # or there is no such piece
             return
-        raft = self._driver.raft
+        raft = self._raft
         piece = raft.outbox.add(codes.PIECE, codes.EVERYONE, raft.term)
         piece.digest = number
         piece.total = program.total

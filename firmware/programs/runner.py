@@ -110,8 +110,8 @@ class Run:
         violation: BLOCKED or GREEDY if the platform has raised that exception, else None.
     """
 
-    def __init__(self, driver, platform: Platform):
-        self.cluster = Cluster(driver, self.fail)
+    def __init__(self, replica, platform: Platform):
+        self.cluster = Cluster(replica, self.fail)
         self.error: BaseException | None = None
         self.violation: str | None = None
         self._platform = platform
@@ -193,7 +193,8 @@ class Runner:
     """Runs the app that a node has now, until that is replaced.
 
     Args:
-        driver: The node's firmware.driver.Driver.
+        replica: The node's firmware.replica.Replica.
+        programs: The node's firmware.programs.current.Programs.
         platform: The board or simulated node.
         crashes: The node's firmware.health.crashes.Crashes.
         is_boot: True if this is the first app since the node has started.
@@ -202,15 +203,15 @@ class Runner:
         run: The Run between `start_if_due` and `finish`, else None.
     """
 
-    def __init__(self, driver, platform: Platform, crashes, is_boot: bool):
+    def __init__(self, replica, programs, platform: Platform, crashes, is_boot: bool):
         self.run: Run | None = None
-        self._driver = driver
-        self._programs = driver.programs
+        self._replica = replica
+        self._programs = programs
         self._platform = platform
         self._crashes = crashes
         self._number = self._programs.runs
         self._modules = ["app"]  # the one with `main` first
-        self._start_ms: int | None = driver.now_ms()  # of the current or next run; None: never
+        self._start_ms: int | None = replica.now_ms()  # of the current or next run; None: never
         self._backoff_ms = _BACKOFF_MIN_MS
         self._is_stable = False
         self._is_retired = False
@@ -246,7 +247,7 @@ class Runner:
 
     def start_if_due(self) -> Run | None:
         """Call this regularly while the app is not running. Returns the Run if one has started."""
-        now_ms = self._driver.now_ms()
+        now_ms = self._replica.now_ms()
         if self._sleep is not None:
             request, latest_ms = self._sleep
             if now_ms >= latest_ms or not self._programs.is_outdated():
@@ -256,14 +257,14 @@ class Runner:
             return None
         self._start_ms = now_ms
         self._is_stable = False
-        self.run = Run(self._driver, self._platform)
+        self.run = Run(self._replica, self._platform)
         self._platform.open(self.run)
         self.run.create_task(self.run.main(self._modules[0]))
         return self.run
 
     def supervise(self) -> bool:
         """Call this before each turn of the app. Returns False when it is time to `finish`."""
-        now_ms = self._driver.now_ms()
+        now_ms = self._replica.now_ms()
         if self.run.error is not None or self.is_replaced():
             return self.run.wind_down(now_ms)
         if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
@@ -317,7 +318,7 @@ class Runner:
         if self._backoff_ms > _BACKOFF_MIN_MS:
             self._programs.give_up()  # the second failure in a row is a vote for a rollback
         self._platform.say("%s is started again in %d s" % (self.file, self._backoff_ms // 1000))
-        self._start_ms = self._driver.now_ms() + self._backoff_ms
+        self._start_ms = self._replica.now_ms() + self._backoff_ms
         self._backoff_ms = min(2 * self._backoff_ms, _BACKOFF_MAX_MS)
 
     def _give_up(self, text: str) -> None:
@@ -348,12 +349,12 @@ class Runner:
         heard of a newer app could never be repaired by radio."""
 
         def done(code):  # without a leader the node sleeps, too: its battery is finite
-            self._sleep = request, self._driver.now_ms() + _UPDATE_MS
+            self._sleep = request, self._replica.now_ms() + _UPDATE_MS
 
-        self._driver.read(done)
+        self._replica.read(done)
 
     def _sleep_unless_voter(self, request: _SleepRequest) -> None:
-        raft = self._driver.raft
+        raft = self._replica.raft
         if raft.identity in raft.configuration.voters:
             text = "%s: a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
             self._give_up(text % self._locate(request))

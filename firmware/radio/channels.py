@@ -45,16 +45,22 @@ _LATE_MS = const(300)
 
 
 class Channels:
-    """`driver`: its firmware.driver.Driver, which calls `tick`, and `hear` for DISCOVER and
-    ANNOUNCE; `radio`: has `channel` and tune(channel), as firmware.radio.espnow.Radio;
-    `keep(channel)`: saves where this board starts next time. Times are the driver's."""
+    """The driver calls `tick`, and `hear` for DISCOVER and ANNOUNCE. Times are the driver's.
 
-    def __init__(self, driver, radio, keep):
-        self._driver = driver
+    Args:
+        raft: The core.
+        proposals: Its raft.proposals.Proposals.
+        codec: The node's raft.wire.Codec.
+        radio: Has `channel` and `tune(channel)`, as firmware.radio.espnow.Radio.
+        keep: `keep(channel)` saves where this node starts next time.
+    """
+
+    def __init__(self, raft, proposals, codec, radio, keep, now_ms):
+        self._raft = raft
+        self._proposals = proposals
         self._radio = radio
         self._keep = keep
-        self._peers = Peers(driver.codec, _LATE_MS, driver.raft.random_below)
-        now_ms = driver.now_ms()
+        self._peers = Peers(codec, _LATE_MS, raft.random_below)
         self.is_held = False  # a router keeps this board away from the cluster's channel
         self.home = radio.channel  # the cluster's channel, as far as this board knows
         self._index = 0  # commit index at which `home` was right
@@ -63,7 +69,7 @@ class Channels:
         self._moved_ms = now_ms - _PAUSE_MS
         self._led_ms = now_ms  # when there was last a leader
         self._visits = 0  # visits left, this one included; 0: we are at home
-        self._place = 3 * driver.raft.me  # each board begins with another channel
+        self._place = 3 * raft.me  # each board begins with another channel
         self._extended = 0  # `_place` of the last visit that was extended
         self._due_ms = now_ms + _LOST_MS  # when the next visit begins, or this one ends
         self._collector_ms = None  # when a collector was last heard on our channel
@@ -75,7 +81,7 @@ class Channels:
 
     def tick(self, now_ms):
         """Do what is due; return when there is more to do."""
-        raft = self._driver.raft
+        raft = self._raft
         if raft.leader != codes.NOBODY:
             self._led_ms = now_ms
             self._learn(raft, now_ms)
@@ -169,7 +175,7 @@ class Channels:
         Under load, all that it misses would have to be sent again."""
         if self._next or raft.heard.due_ms is not None or raft.commit_index < raft.log.last_index:
             return False
-        if self._driver.proposals.is_at_work():
+        if self._proposals.is_at_work():
             return False
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 
@@ -178,13 +184,13 @@ class Channels:
         since_ms = _FORGOTTEN_MS if self._collector_ms is None else now_ms - self._collector_ms
         often = _MISSED_MS <= since_ms < _FORGOTTEN_MS
         pause_ms = _LOOK_OFTEN_MS if often else _LOOK_MS
-        return pause_ms + self._driver.raft.random_below(pause_ms // 4)
+        return pause_ms + self._raft.random_below(pause_ms // 4)
 
     def _discover(self, now_ms):
         self._peers.fill(self._say(codes.DISCOVER, b""), now_ms)
 
     def _say(self, kind, data):
-        raft = self._driver.raft
+        raft = self._raft
         message = raft.outbox.add(kind, codes.EVERYONE, raft.term)
         message.channel = self._next or self.home
         message.index = self._index
@@ -228,7 +234,7 @@ class Channels:
             return
         if now_ms < self._answer_ms + _REST_MS:
             return
-        raft = self._driver.raft
+        raft = self._raft
         self._asked = echo(message)
         self._answer_ms = now_ms
         if raft.role != codes.LEADER:
@@ -278,7 +284,7 @@ class Channels:
     def move(self, channel):
         """Leader: move the cluster to `channel`, as a board asks for it. Raises as `order`, and
         Busy if the cluster has moved less than _PAUSE_MS ago."""
-        if self._next or self._driver.raft.now_ms - self._moved_ms < _PAUSE_MS:
+        if self._next or self._raft.now_ms - self._moved_ms < _PAUSE_MS:
             raise Busy()
         self.order(channel)
 
@@ -287,6 +293,6 @@ class Channels:
         such channel."""
         if not 1 <= channel <= CHANNELS:
             raise ValueError("there is no channel %d" % channel)
-        shared = self._driver.raft.sessions.shared
+        shared = self._raft.sessions.shared
         if channel != shared[metadata.CHANNEL]:
-            self._driver.raft.share(metadata.with_field(shared, metadata.CHANNEL, channel))
+            self._raft.share(metadata.with_field(shared, metadata.CHANNEL, channel))

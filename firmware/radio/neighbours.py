@@ -18,6 +18,11 @@ class Neighbours:
 
     def __init__(self):
         self._heard = {}  # id: [epoch, count, RSSI * _SMOOTH, heard, missed]
+        self.is_listening = False  # until then, the driver skips frames that are for others
+
+    def listen(self) -> None:
+        """Have the driver call `note` for each frame from now on."""
+        self.is_listening = True
 
     def note(self, message, rssi):
         """An authentic frame was heard, with `rssi` dBm."""

@@ -250,7 +250,7 @@ def replay_turn(node):
         if command is None:
             step(node)
         else:
-            node.driver.propose(command, _nothing)
+            node.driver.replica.propose(command, _nothing)
         left = gc.mem_alloc() - start - chip.spent
         if chip.draws or chip.count or chip.sent != line["sent"]:
             raise ValueError("this board does something else than in the simulator")

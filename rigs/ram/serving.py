@@ -6,6 +6,7 @@ import json
 import sys
 
 from raftnow.firmware.radio.neighbours import Neighbours
+from raftnow.firmware.replica import Replica
 from raftnow.raft.core import Raft
 from raftnow.raft.database import Database, set_command
 from raftnow.raft.membership import Configuration
@@ -39,38 +40,25 @@ class Broker:
         return said
 
 
-class Driver:
-    """The attributes of a driver that are needed here."""
-
-    def __init__(self):
-        members = [(me, 1, VOTER, me) for me in range(1, _BOARDS + 1)]
-        self.machine = Database()
-        self.raft = Raft(1, 1, Configuration(members), self.machine, Settings(), lambda n: 0)
-        self.requests = self
-        self.now = 0
-        self._neighbours = Neighbours()
-
-    def now_ms(self):
-        return self.now
-
-    def listen(self):
-        return self._neighbours
-
-
-driver = Driver()
+now_ms = 0
+machine = Database()
+members = Configuration([(me, 1, VOTER, me) for me in range(1, _BOARDS + 1)])
+raft = Raft(1, 1, members, machine, Settings(), lambda n: 0)
+replica = Replica(raft, machine, lambda: now_ms, lambda: None)
+neighbours = Neighbours()
 for n in range(_PLACES):
-    driver.machine.apply(set_command("place %d" % n, n))
+    machine.apply(set_command("place %d" % n, n))
 before = used()
 from raftnow.firmware.home import gateway  # noqa: E402
 
 settings = gateway.Settings({"wifi": "Home", "broker": "10.0.0.5"}, "demo")
-part = gateway.Gateway(driver, settings, None)
+part = gateway.Gateway(replica, None, neighbours, settings, None)
 each = used() - before
 from raftnow.firmware.home.entities import Home  # noqa: E402
 
-home = Home(driver, settings, Broker(), gateway.Writer(driver))
+home = Home(replica, neighbours, settings, Broker(), gateway.Writer(replica))
 for _ in range(_TURNS):
-    driver.now += 10
-    home.turn(driver.now)
+    now_ms += 10
+    home.turn(now_ms)
 assert home.is_served
 print(json.dumps({"gateway_bytes": each, "serving_bytes": used() - before}))

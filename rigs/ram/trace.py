@@ -46,8 +46,8 @@ class Trace:
         self._boot(now_us)
         del self._draws[0]  # only the simulated clock uses this one
         self._note(now_us)
-        driver = self._board.driver
-        driver.propose = partial(self._on_propose, driver.propose)
+        replica = self._board.driver.replica
+        replica.propose = partial(self._on_propose, replica.propose)
 
     def _on_step(self, now_us):
         before = self._board.waiting_frames()

@@ -146,7 +146,7 @@ def test_20_kb_reach_five_boards_in_seconds_while_a_client_writes(workshop):
                 assert code == COMMITTED
                 took_ms[place] = shop.now_ms - asked_ms
 
-            shop[2].driver.propose(set_command(0, place), answer)
+            shop[2].driver.replica.propose(set_command(0, place), answer)
         return push.step(shop.now_ms)
 
     shop.frames.clear()

@@ -17,7 +17,7 @@ from tests.portable.table import told
 
 IDLE = "async def main(cluster):\n    print('idle')\n"
 RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
-CRASHES_THE_NODE = "async def main(cluster):\n    cluster._driver.step = None\n"
+CRASHES_THE_NODE = "async def main(cluster):\n    cluster._replica.raft.tick = None\n"
 CRASHES_THE_RUNNER = """
 import sys
 async def main(cluster):
@@ -45,7 +45,7 @@ def push(world, name, source):
 def reports(world):
     """What each node that is up tells a client about its app."""
     drivers = [board.driver for board in world.alive()]
-    return [Running.read(driver.programs.status(driver.now_ms())) for driver in drivers]
+    return [Running.read(driver.programs.status(driver.replica.now_ms())) for driver in drivers]
 
 
 def texts(said):

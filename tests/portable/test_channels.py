@@ -13,7 +13,7 @@ from tests.portable.table import told
 
 
 class Board:
-    """Driver and radio for a Channels: on channel 1, with a core that hears nobody."""
+    """The radio for a Channels: on channel 1, with a core that hears nobody."""
 
     def __init__(self):
         self.now = 0
@@ -25,10 +25,7 @@ class Board:
         self.raft = Raft(1, 1, first, Database(), Settings(), lambda n: 0)
         self.proposals = Proposals(self.raft)
         self.codec = Codec(1, None, 1, 1, 1)
-        self.channels = Channels(self, self, self.kept.append)
-
-    def now_ms(self):
-        return self.now
+        self.channels = Channels(self.raft, self.proposals, self.codec, self, self.kept.append, 0)
 
     def tune(self, channel):
         self.channel = self.router or channel
@@ -136,7 +133,7 @@ def test_a_board_that_waits_for_the_leader_visits_no_channel():
     board.raft.election_at_ms = 1_000_000
     board.proposals.propose(set_command(1, 2), None)
     assert DISCOVER not in [kind for kind, _, _ in board.run(15_000)]
-    board.proposals = Proposals(board.raft)
+    board.channels._proposals = Proposals(board.raft)
     assert DISCOVER in [kind for kind, _, _ in board.run(15_000)]
 
 

@@ -18,7 +18,7 @@ class Boards:
         self.testbed = running()
         self.errors = []
         self.seen = {
-            me: Cluster(board.driver, self.errors.append)
+            me: Cluster(board.driver.replica, self.errors.append)
             for me, board in self.testbed.boards.items()
         }
         self.run(CALL_MS)

@@ -48,7 +48,7 @@ def test_writes_before_during_and_after_an_epoch_change_are_committed():
     for value in range(20):
         if value == 5:
             age(testbed, writer.number)
-        writer.driver.propose(set_command(0, value), lambda code, *_: results.append(code))
+        writer.driver.replica.propose(set_command(0, value), lambda code, *_: results.append(code))
         testbed.run(33)
     testbed.run(500)
     assert writer.driver.codec.epoch == epoch + 1

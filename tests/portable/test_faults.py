@@ -130,6 +130,6 @@ def test_an_invalid_fault_is_refused():
     assert [m.code for m in testbed.pc_hears(OUTCOME)] == [BAD_ORDER]
     for wrong in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, *wrong)
-    testbed[me].driver.faults = None
+    testbed[me].driver.requests._faults = None
     assert testbed.inject(me, MUTE, 100) == NO_FAULTS
     assert sent(testbed, me, 200) > 0

@@ -3,9 +3,8 @@
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
 from raftnow.firmware.home.entities import identifier, level, place_of, typed
-from raftnow.firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Gateway, Settings, read_status
+from raftnow.firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Settings, read_status
 from raftnow.firmware.home.mqtt import Client
-from raftnow.firmware.radio.channels import Channels
 from raftnow.raft.database import set_command
 from raftnow.raft.message import BUSY, COMMITTED
 from tests.portable.broker import Broker, Router
@@ -22,7 +21,6 @@ class House(Testbed):
         super().__init__(n, home=HOME, **settings)
         self.turn_ms = turn_ms
         self.broker = Broker(lambda: self.now_ms)
-        self.routers = {}
         for number in self.boards:
             self.routers[number] = Router(self.broker, lambda: self.now_ms)
         for number in self.boards:
@@ -31,13 +29,9 @@ class House(Testbed):
 
     def start(self, number):
         self.boot(number)
-        driver = self[number].driver
-        router = self.routers[number]
-        driver.use_channels(Channels(driver, router, lambda channel: None))
-        gateway = Gateway(driver, self[number].config.home, router)
+        gateway = self[number].driver.gateway
         turn = gateway.turn
         gateway.turn = lambda now_ms: (now_ms + 1) % self.turn_ms or turn(now_ms)
-        driver.use_gateway(gateway)
 
     def reaches(self, number, to):
         channel = self.routers[number].listens()
@@ -200,7 +194,7 @@ def test_a_board_whose_program_reads_a_lot_does_not_stand_still():
         asked.append(house.now_ms)
         done(BUSY if len(asked) < 50 else COMMITTED)
 
-    house[house.named()].driver.read = read
+    house[house.named()].driver.replica.read = read
     house.broker.served_by.say(0xE0, b"\x8b")
     house.until(lambda: len(asked) >= 50)
     assert len(set(asked)) == len(asked), "it goes on with its work before it asks again"

@@ -338,7 +338,7 @@ def test_key_that_changes_all_the_time_does_not_starve_the_others():
     house.leader().raft.propose(set_command(4, 5))
     for value in range(2, 100):
         for key in (0, 2, 3):
-            house.leader().driver.propose(set_command(key, value), lambda *result: None)
+            house.leader().driver.replica.propose(set_command(key, value), lambda *result: None)
         house.run(20)
     assert (house.told("database/1"), house.told("database/4")) == ("5", "5")
 

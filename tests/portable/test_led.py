@@ -27,12 +27,8 @@ class Raft:
         self.configuration = Configuration([(1, 1, standing, 0), (2, 1, VOTER, 0)])
 
 
-class Driver:
-    """What the LED needs of a `firmware.driver.Driver`."""
-
-    def __init__(self, raft):
-        self.raft = raft
-        self.joining = self
+class Joined:
+    """What the LED needs of a `firmware.membership.join.Joining`."""
 
     def takes_part(self):
         return True
@@ -72,11 +68,11 @@ def test_the_pattern_follows_the_state_of_the_member():
 def test_the_led_is_switched_only_when_it_changes():
     switched = []
     led = Led(switched.append)
-    follower = Driver(Raft())
+    follower = Raft()
     for ms in range(2 * _PERIOD_MS):
-        led.show(follower, ms)
+        led.show(follower, Joined(), ms)
     assert switched == [True, False, True, False]
-    leader = Driver(Raft(LEADER, 1))
+    leader = Raft(LEADER, 1)
     for ms in range(_PERIOD_MS):
-        led.show(leader, ms)
+        led.show(leader, Joined(), ms)
     assert switched[4:] == [True]

@@ -131,7 +131,7 @@ def test_lost_boards_give_up_what_they_wrote_meanwhile():
     testbed.run(1500)
     assert {place[0] for place in testbed.leaders} == {1, 2}
     old = [n for n in (1, 2, 3) if testbed[n].raft.role == LEADER][0]
-    testbed[old].driver.propose(set_command(0, 66), lambda *told: None)
+    testbed[old].driver.replica.propose(set_command(0, 66), lambda *told: None)
     testbed.run(300)
     assert testbed.values() == {1: 66, 2: 66, 3: 66, 4: 7, 5: 7}
     testbed.now_ms += 2**30  # 12 days

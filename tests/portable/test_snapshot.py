@@ -68,7 +68,7 @@ def test_who_was_off_catches_up_while_all_write_long_texts():
     def write(board):
         written[0] += 1
         text = "%0123d" % written[0]
-        board.driver.propose(set_command(written[0] % 20, text), lambda *_: write(board))
+        board.driver.replica.propose(set_command(written[0] % 20, text), lambda *_: write(board))
 
     for board in testbed.on():
         for _ in range(8):

@@ -72,19 +72,9 @@ class Board:
         self.radio = Radio(lambda view: self.testbed.said(self.number, bytes(view)))
         self.drawn = 0
         testbed = self.testbed
-        self.driver = Driver(
-            self.config,
-            self.radio,
-            Journal(self.store),
-            self.config.new_machine(),
-            self.identity,
-            lambda: testbed.now_ms,
-            self._random_bytes,
-            lambda n: self.number * 40 % n,
-            lambda: 100000,
-        )
+        faults = None
         if self.config.faults:
-            self.driver.radio = self.driver.faults = Faults(
+            faults = Faults(
                 self.radio,
                 lambda: testbed.now_ms,
                 lambda n: testbed.now_ms * 7 % n,
@@ -92,8 +82,22 @@ class Board:
                 lambda why: testbed.done.append((self.number, "restarts")),
                 10000,
             )
-        self.driver.use_programs(
-            self.files, lambda why: self.testbed.done.append((self.number, why))
+        router = testbed.routers.get(self.number)
+        self.driver = Driver(
+            self.config,
+            radio=faults or self.radio,
+            journal=Journal(self.store),
+            machine=self.config.new_machine(),
+            identity=self.identity,
+            files=self.files,
+            clock_ms=lambda: testbed.now_ms,
+            random_bytes=self._random_bytes,
+            random_below=lambda n: self.number * 40 % n,
+            free_heap=lambda: 100000,
+            restart=lambda why: testbed.done.append((self.number, why)),
+            tuner=router,
+            router=router,
+            faults=faults,
         )
         self.driver.start()
 
@@ -145,6 +149,7 @@ class Testbed:
         self.settings = settings
         self.voters = [[me, 1, 1000 + me] if chips else me for me in range(1, n + 1)]
         self.boards = {me: Board(self, me, me, self.voters) for me in range(1, n + 1)}
+        self.routers = {}  # {number: tests.portable.broker.Router} of nodes that may be gateways
         self.cut = set()
         self.drop = None
         self.frames = []
@@ -223,16 +228,15 @@ class Testbed:
 
     def at_leader(self, function, *arguments):
         """Call `function`(the leader's core, ...), and give it the time to tell the others."""
-        leader = self.leader()
-        leader.raft.now_ms = self.now_ms
-        function(leader.raft, *arguments)
-        leader.driver.touched = True
+        raft = self.leader().driver.replica.for_update()
+        raft.now_ms = self.now_ms
+        function(raft, *arguments)
         self.run(300)
 
     def write(self, value):
         """Set number 0 through the leader."""
         answers = []
-        self.leader().driver.propose(set_command(0, value), lambda *a: answers.append(a[0]))
+        self.leader().driver.replica.propose(set_command(0, value), lambda *a: answers.append(a[0]))
         self.run(300)
         assert answers == [COMMITTED], answers
 

@@ -235,7 +235,7 @@ def test_a_visit_is_longer_once_for_an_answer_that_takes_long():
     assert world.run_until_true(lambda: board.channel != channels.home, 10_000)
     place, since_ms = board.channel, world.now_ms
     while board.channel == place:
-        channels.stay(board.driver.now_ms())
+        channels.stay(board.driver.replica.now_ms())
         world.run(5)
     assert 90 <= world.now_ms - since_ms <= 160
 

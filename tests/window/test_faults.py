@@ -81,7 +81,7 @@ def test_keys_act_on_the_chosen_board_and_b_ends_all_faults(window, qtbot):
 
 def test_a_fault_that_boards_refuse_is_not_shown(window, qtbot, cluster):
     for board in cluster.boards.values():
-        board.driver.faults = None
+        board.driver.requests._faults = None
     press(qtbot, window, "4P")
     rejected = re.compile(r"partition 4 / 1 2 3 5: board \d: rejected")
     refused = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731

@@ -50,8 +50,14 @@ class _Forgetful(Store):
         return False
 
 
+class _NoNumbers:
+    def get(self, name):
+        return 0
+
+
 class _Identity:
     chip = 1
+    numbers = _NoNumbers()
 
     def has_joined(self):
         return False
@@ -63,14 +69,16 @@ class _Identity:
 radio = Radio(1)
 driver = Driver(
     Config(_OWN),
-    radio,
-    Journal(_Forgetful()),
-    Config(_OWN).new_machine(),
-    _Identity(),
-    Clock().now_ms,
-    os.urandom,
-    random_below,
-    gc.mem_free,
+    radio=radio,
+    journal=Journal(_Forgetful()),
+    machine=Config(_OWN).new_machine(),
+    identity=_Identity(),
+    files=None,  # it has no app
+    clock_ms=Clock().now_ms,
+    random_bytes=os.urandom,
+    random_below=random_below,
+    free_heap=gc.mem_free,
+    restart=None,  # and no patch to restart for
 )
 driver.start()
 message = Message()

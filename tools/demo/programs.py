@@ -120,7 +120,9 @@ class SimulatedPlatform(Platform):
                 return runner
         self._own, self._runner = own, None
         if driver.programs.runs or own:
-            self._runner = Runner(driver, self, self._board.crashes, self._is_boot)
+            self._runner = Runner(
+                driver.replica, driver.programs, self, self._board.crashes, self._is_boot
+            )
         else:
             driver.programs.started("")
         self._is_boot = False

@@ -40,19 +40,18 @@ class LiveBoard(Board):
         self.crashes = Crashes(self.identity.numbers)
         self.apps = SimulatedPlatform(self)
 
-    def boot(self, now_us):
-        super().boot(now_us)
-        if self.config.home is not None:
-            from raftnow.firmware.home.gateway import Gateway
-            from raftnow.tools.demo.home import Router
+    def new_router(self):
+        if self.config.home is None:
+            return None
+        from raftnow.tools.demo.home import Router
 
-            self.running.use_gateway(Gateway(self.running, self.config.home, Router(self)))
+        return Router(self)
 
     def run_program(self, driver):
         """Run the program for a moment, and the connection to the home's broker."""
         if driver.gateway is not None:
-            driver.gateway.turn(driver.now_ms())
-        if driver.now_ms() - driver.started_ms >= HEALTHY_MS:
+            driver.gateway.turn(driver.replica.now_ms())
+        if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
             self.crashes.forget()
         self.apps.turn(self.world.own_program)
 

@@ -193,7 +193,7 @@ class Actions:
         def answer(code, index, term):
             self.end_proposal(proposal, code, index, term)
 
-        self._call(board, lambda driver: driver.propose(command, answer))
+        self._call(board, lambda driver: driver.replica.propose(command, answer))
         return proposal
 
     @action("read A", "read A LEVEL")
@@ -211,7 +211,7 @@ class Actions:
                 if code == COMMITTED:
                     self.checks.read_ends(board, driver, floor)
 
-            driver.read(done, level)
+            driver.replica.read(done, level)
 
         if board.alive and level == STALE:
             self._answer(reading, COMMITTED, board.driver)

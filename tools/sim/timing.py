@@ -96,7 +96,7 @@ class Timing:
         journal.hard_state = _slow(board, "promise", journal.hard_state)
         sessions.apply = _slow(board, "core", sessions.apply)
         machine.apply = _slow(board, "command", machine.apply)
-        driver.propose = _slow(board, "own", driver.propose)
+        driver.replica.propose = _slow(board, "own", driver.replica.propose)
         driver._work = _slow(board, "work", driver._work)
 
     def stepped(self, board):

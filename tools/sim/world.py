@@ -180,9 +180,9 @@ class World(Actions):
     def touch(self, me: int, change: Callable):
         """Call `change(core)` on board `me`, then let the board run."""
         board = self.boards[me]
-        board.raft.note_time(board.local_ms(self.now_us))
-        board.running.touched = True
-        change(board.raft)
+        raft = board.running.replica.for_update()
+        raft.note_time(board.local_ms(self.now_us))
+        change(raft)
         self._wake(board)
 
     def _call(self, board, function):

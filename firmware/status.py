@@ -1,0 +1,66 @@
+"""What a node reports about itself, in Status frames and in its acks."""
+
+from raftnow.firmware.replica import Replica
+from raftnow.raft.message import EVERYONE, STATUS
+from raftnow.raft.wire import FREE_IN_STATUS
+
+
+class Status:
+    """Reports on `replica`. `free_heap()` returns the free heap in bytes."""
+
+    def __init__(self, replica: Replica, free_heap) -> None:
+        self._replica = replica
+        self._free_heap = free_heap
+        self._digest = replica.machine.digest()
+        self._digest_index = 0
+
+    def heap_units(self) -> int:
+        """Free heap in units of 64 bytes, as frames carry it."""
+        return min(self._free_heap() >> 6, 0xFFFF)
+
+    def digest(self) -> int:
+        """Digest of the state machine at the applied index."""
+        replica = self._replica
+        if self._digest_index != replica.raft.applied_index:
+            self._digest_index = replica.raft.applied_index
+            self._digest = replica.machine.digest()
+        return self._digest
+
+    def uptime_s(self, now_ms: int) -> int:
+        """Seconds since the node has started."""
+        return (now_ms - self._replica.started_ms) // 1000
+
+    def announce(self, part: int, data: bytes, now_ms: int) -> None:
+        """Send `data` to everybody, without a Poll. This may be called between two steps."""
+        self._replica.wake()
+        self.send(EVERYONE, 0, part, data, 0, now_ms)
+
+    def send(
+        self, dst: int, request: int, part: int, data: bytes, offset: int, now_ms: int
+    ) -> None:
+        """Send a Status frame. Call this only within a step of the driver.
+
+        Args:
+            dst: The id of the receiver, or EVERYONE.
+            request: The number of the Poll that this answers; 0 if there was none.
+            part: What `data` is: a part of firmware.admin.
+            data: The whole part. The frame carries as much as fits, from byte `offset` on.
+        """
+        raft = self._replica.raft
+        status = raft.outbox.add(STATUS, dst, raft.term)
+        status.request = request
+        status.role = raft.role
+        status.leader = raft.leader
+        status.vote = raft.vote & 0xFF
+        status.last_index = raft.log.last_index
+        status.last_term = raft.log.last_term
+        status.durable_index = raft.log.durable_index
+        status.commit_index = raft.commit_index
+        status.applied_index = raft.applied_index
+        status.digest = self.digest()
+        status.uptime_s = self.uptime_s(now_ms)
+        status.heap = self.heap_units()
+        status.part = part
+        status.total = len(data)
+        status.offset = min(offset, len(data))
+        status.data = data[status.offset : status.offset + FREE_IN_STATUS]
