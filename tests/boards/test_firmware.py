@@ -87,11 +87,13 @@ def with_two_applications(data):
         ("its regions of memory differ", lambda data: altered(tables().region + 8, bytes(4))),
     ],
 )
+@pytest.mark.slow
 def test_an_image_that_we_do_not_know_is_refused(why, damage):
     with pytest.raises(ImageError, match=why + ".*micropython.org/download"):
         firmware_image(images.Image(images.KINDS["ESP32"], damage(official("ESP32").data)))
 
 
+@pytest.mark.slow
 def test_a_dry_run_needs_no_board(monkeypatch):
     monkeypatch.setattr(firmware, "KINDS", {"ESP32": images.KINDS["ESP32"]})
     done = CliRunner().invoke(cli.app, ["flash", "--all", "--dry-run"])

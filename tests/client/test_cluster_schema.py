@@ -101,6 +101,7 @@ def test_a_misspelled_name_gets_a_suggestion(load, path):
 
 
 @pytest.mark.parametrize("path", PATHS, ids=".".join)
+@pytest.mark.slow
 def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
     for value in (*WRONG_VALUES, DELETE):
         error = load({path: value})

@@ -135,6 +135,7 @@ GOOD = [json.loads(pack(item)) for item in RandomRecording(1).items(60)]
 
 @settings(max_examples=150, deadline=None)
 @given(st.sampled_from(GOOD), st.sampled_from(("at_ms", "frame", "mac", "text", "x")), odd)
+@pytest.mark.slow
 def test_a_line_with_any_content_does_no_harm(good, name, value):
     line = json.dumps(good | {name: value}).encode() + b"\n"
     with contextlib.suppress(ValueError):

@@ -3,6 +3,8 @@ them."""
 
 import os
 
+import pytest
+
 from raftnow.collector.finder import Finder
 from raftnow.firmware.radio.neighbours import Neighbours, decode
 from raftnow.raft.auth import KeyRing, cluster_hash
@@ -134,6 +136,7 @@ def test_boards_on_different_channels_find_each_other():
     write(world)
 
 
+@pytest.mark.slow
 def test_a_router_moves_the_collector_and_the_boards_follow():
     times = []
     for seed in range(10):
@@ -187,6 +190,7 @@ def test_a_collector_stays_on_the_channel_on_which_boards_answer():
         assert collector.channel == channel
 
 
+@pytest.mark.slow
 def test_only_a_holder_of_the_key_can_move_a_cluster():
     """An attacker plays back all frames, and sends some with another key."""
     world = led(3)

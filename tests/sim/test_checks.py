@@ -206,6 +206,7 @@ def isolated_leader(seed, drift_ppm):
 
 
 @pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.slow
 def test_a_lease_ends_in_time_on_clocks_within_the_bound(seed):
     """Two clocks differ by at most 2 %, as `drift_percent` says."""
     assert isolated_leader(seed, 10_000).checks.counts["reads"] > 0
@@ -230,6 +231,7 @@ def test_caught_only_by_checking_the_answers_to_clients(monkeypatch):
     assert "read 0 lease" in violation.value.facts
 
 
+@pytest.mark.slow
 def test_caught_a_snapshot_with_entries_that_are_not_committed(monkeypatch):
     pack = snapshot.pack
 

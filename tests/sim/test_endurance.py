@@ -24,6 +24,7 @@ def endure(seeds: range, seconds: float = SHORT_S) -> set[str]:
     return expired
 
 
+@pytest.mark.slow
 def test_a_correct_cluster_passes_and_epochs_end():
     assert "epoch" in endure(range(4))
 

@@ -113,7 +113,7 @@ def test_a_frame_that_is_too_long_costs_the_receive_buffer_at_most(boards):
 def test_no_frame_is_read_before_it_is_complete(boards):
     start(boards, "hearer", torn_every=1)
     start(boards, "other")
-    hearing = "n=0; t=time.ticks_ms(); exec('while time.ticks_diff(time.ticks_ms(), t) < 1000:"
+    hearing = "n=0; exec('while n < 4000:"
     boards.type("hearer", hearing + " n += r.receive()'); n, r.resets\n")
     boards.ask("other", "exec('for i in range(100): r.send(f); time.sleep_ms(3)')")
     boards.wait_for("hearer", "(4000, 0)", WAIT_S)
