@@ -37,10 +37,10 @@ def sim(
     With --only replays --seconds 3600, an attacker plays back old frames for an
     hour. The last line is a JSON object.
     """
-    from raftnow.tools.sim import campaign
+    from rigs import app_runs
 
     try:
-        report(campaign.run(seed, boards, seconds, record, only))
+        report(app_runs.run(seed, boards, seconds, record, only))
     except ValueError as error:
         fail(str(error))
 
@@ -63,11 +63,11 @@ def fuzz(
     With 100 runs or more, every kind of event must happen in 30 % of them. The
     last line is a JSON object.
     """
-    from raftnow.tools.sim import campaign
+    from rigs import app_runs
 
     seed = seed or int(time.time())
     progress("the first seed is %d" % seed)
-    report(campaign.fuzz(runs, boards, seconds, seed))
+    report(app_runs.fuzz(runs, boards, seconds, seed))
 
 
 @group.command()

@@ -28,7 +28,7 @@ FILES = {"gateway", "gateway_faults", "crashes", "own_machine"}
 
 # The modules of the simulator that these tests import.
 STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]
-STAND_INS += ["sim/memory_flash.py", "sim/memory_store.py"]
+STAND_INS += ["sim/memory_flash.py", "sim/memory_store.py", "sim/memory_broker.py"]
 
 START = b"""\
 import json, sys, uctypes

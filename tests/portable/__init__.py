@@ -6,5 +6,5 @@ backends          both kinds of stores behind one handle
 folder            files that are the same on both interpreters
 
 Of tools.sim: rng, random numbers that are the same on both; memory_flash, a chip's raw flash;
-memory_store, a store for a journal, and an identity.
+memory_store, a store for a journal, and an identity; memory_broker, a router and an MQTT broker.
 """

@@ -7,7 +7,7 @@ from raftnow.firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Settings, 
 from raftnow.firmware.home.mqtt import Client
 from raftnow.raft.database import set_command
 from raftnow.raft.message import BUSY, COMMITTED
-from tests.portable.broker import Broker, Router
+from raftnow.tools.sim.memory_broker import Broker, Router
 from tests.portable.table import raises
 from tests.portable.testbed import Testbed
 

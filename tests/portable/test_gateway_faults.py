@@ -6,7 +6,7 @@ from raftnow.firmware.home.mqtt import WANTED_MAX
 from raftnow.raft import membership
 from raftnow.raft.database import set_command
 from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST
-from tests.portable.broker import is_legal_topic
+from raftnow.tools.sim.memory_broker import is_legal_topic
 from tests.portable.test_gateway import House
 
 BASE = "raftnow/demo/"

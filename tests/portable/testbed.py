@@ -149,7 +149,7 @@ class Testbed:
         self.settings = settings
         self.voters = [[me, 1, 1000 + me] if chips else me for me in range(1, n + 1)]
         self.boards = {me: Board(self, me, me, self.voters) for me in range(1, n + 1)}
-        self.routers = {}  # {number: tests.portable.broker.Router} of nodes that may be gateways
+        self.routers = {}  # {number: memory_broker.Router} of nodes that may be gateways
         self.cut = set()
         self.drop = None
         self.frames = []

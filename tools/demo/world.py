@@ -91,65 +91,28 @@ def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
     return parts
 
 
-class LiveWorld(World):
-    """The boards of `cluster`. In one real second, `speed` seconds pass for them; 0: time stands
-    still.
+class AppWorld(World):
+    """A World whose nodes run their apps and the MQTT gateway.
 
-    `seed`: with the same number, the boards lead in the same order each time. `say(board, text)` is
-    called with what programs print, and with errors. `special`: {id: (class, settings)} of boards
-    that are different from the others."""
+    Args:
+        say: Called as `say(node id, text)` with what apps print, and with errors.
+        arguments, options: Those of World.
+    """
 
-    checks_class = Unchecked
     boards: dict[int, LiveBoard]
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        seed: int | None = None,
-        say: Callable[[int, str], object] = print,
-        special: dict[int, tuple[type[LiveBoard], dict]] | None = None,
-    ):
-        settings = cluster.node_config(cluster.nodes[0])
-        for name in _OWN:
-            del settings[name]
-        self._special = special or {}
-        self.speed = 1.0
+    def __init__(self, say: Callable[[int, str], object], *arguments, **options):
         self.say = say
-        self._followed_s: float | None = None  # the caller's clock at the last call of go_on()
-        self._turns: dict[tuple[int, int], object] = {}  # (board, pin) -> mark of the last change
         self._returns: dict[int, int] = {}  # board without power -> when it gets power again, us
         self._rebooting: set[int] = set()  # nodes that restart or sleep: they have power
-        self.hear: Callable[[Board, bytes], object] = lambda board, frame: None
         # The program of all boards until one comes by radio: {module: source}, first the one with
         # `main`.
         self.own_program: dict[str, bytes] = {}
-        # With a seed, all boards start at once, so that only their random ranges decide who leads.
-        spread_ms = BOOT_SPREAD_MS if seed is None else 0
-        any_seed = Random().getrandbits(30) if seed is None else seed
-        super().__init__(any_seed, len(cluster.nodes), spread_ms, settings=settings)
-        self.sent = deque(maxlen=1)  # here, no attacker needs old frames
-        self.air.station(OUTSIDER, cluster.channel)
+        super().__init__(*arguments, **options)
         self._run_programs()
-        for board, random_range in zip(
-            self.boards.values(), random_ranges(len(self.boards), seed), strict=False
-        ):
-            board.random_range = random_range
 
     def board_class(self, number):
-        return self._special.get(number, (LiveBoard, {}))[0]
-
-    def _new_board(self, number, joined=False, **settings):
-        own = self._special.get(number, (None, {}))[1]
-        return super()._new_board(number, joined, **settings, **own)
-
-    # Time
-
-    def go_on(self, now_s: float) -> None:
-        """Let the time pass that has passed since the last call, but at most STEP_MAX_MS."""
-        if self._followed_s is not None:
-            passed_ms = min(1000 * (now_s - self._followed_s), STEP_MAX_MS)
-            self.run(max(0, passed_ms) * self.speed)
-        self._followed_s = now_s
+        return LiveBoard
 
     def _run_programs(self, _=None):
         self.at(self.now_us + 1000 * TURN_MS, self._run_programs, None)
@@ -162,35 +125,6 @@ class LiveWorld(World):
                     self._fails(board, error)
                 if board.alive:  # the app may have restarted the node, or put it to sleep
                     self._wake(board)
-
-    # What people see and touch
-
-    def parts(self) -> dict[int, list[dict] | None]:
-        """{id: the lamps, buttons and the like at the board's pins}; None if it has no power."""
-        return {
-            me: board.apps.parts() if board.alive or me in self._rebooting else None
-            for me, board in self.boards.items()
-        }
-
-    def turn(self, me: int, pin: int, value: float) -> None:
-        """Press a button (1), release it (0), or move a slider."""
-        self._turns[me, pin] = turn = object()
-        board = self.boards[me]
-        if value or not board.hands.get(pin):
-            board.hands[pin] = float(value)
-            board.apps.touched(pin)
-        else:  # a click may be too short for a program that looks at its button now and then
-            self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (me, pin, turn))
-
-    def _let_go(self, click):
-        me, pin, turn = click
-        if self._turns[me, pin] is turn:
-            self.boards[me].hands[pin] = 0.0
-            self.boards[me].apps.touched(pin)
-
-    def run_at(self, speed: float) -> None:
-        """Let `speed` seconds pass in a real second; 0: time stands still."""
-        self.speed = min(max(0.0, float(speed)), SPEED_MAX)
 
     # Power
 
@@ -231,6 +165,88 @@ class LiveWorld(World):
     def _return(self, me):
         if self._returns.get(me) == self.now_us:
             self.start(me)
+
+
+class LiveWorld(AppWorld):
+    """The boards of `cluster`. In one real second, `speed` seconds pass for them; 0: time stands
+    still.
+
+    `seed`: with the same number, the boards lead in the same order each time. `say(board, text)` is
+    called with what programs print, and with errors. `special`: {id: (class, settings)} of boards
+    that are different from the others."""
+
+    checks_class = Unchecked
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        seed: int | None = None,
+        say: Callable[[int, str], object] = print,
+        special: dict[int, tuple[type[LiveBoard], dict]] | None = None,
+    ):
+        settings = cluster.node_config(cluster.nodes[0])
+        for name in _OWN:
+            del settings[name]
+        self._special = special or {}
+        self.speed = 1.0
+        self._followed_s: float | None = None  # the caller's clock at the last call of go_on()
+        self._turns: dict[tuple[int, int], object] = {}  # (board, pin) -> mark of the last change
+        self.hear: Callable[[Board, bytes], object] = lambda board, frame: None
+        # With a seed, all boards start at once, so that only their random ranges decide who leads.
+        spread_ms = BOOT_SPREAD_MS if seed is None else 0
+        any_seed = Random().getrandbits(30) if seed is None else seed
+        super().__init__(say, any_seed, len(cluster.nodes), spread_ms, settings=settings)
+        self.sent = deque(maxlen=1)  # here, no attacker needs old frames
+        self.air.station(OUTSIDER, cluster.channel)
+        for board, random_range in zip(
+            self.boards.values(), random_ranges(len(self.boards), seed), strict=False
+        ):
+            board.random_range = random_range
+
+    def board_class(self, number):
+        return self._special.get(number, (LiveBoard, {}))[0]
+
+    def _new_board(self, number, joined=False, **settings):
+        own = self._special.get(number, (None, {}))[1]
+        return super()._new_board(number, joined, **settings, **own)
+
+    # Time
+
+    def go_on(self, now_s: float) -> None:
+        """Let the time pass that has passed since the last call, but at most STEP_MAX_MS."""
+        if self._followed_s is not None:
+            passed_ms = min(1000 * (now_s - self._followed_s), STEP_MAX_MS)
+            self.run(max(0, passed_ms) * self.speed)
+        self._followed_s = now_s
+
+    # What people see and touch
+
+    def parts(self) -> dict[int, list[dict] | None]:
+        """{id: the lamps, buttons and the like at the board's pins}; None if it has no power."""
+        return {
+            me: board.apps.parts() if board.alive or me in self._rebooting else None
+            for me, board in self.boards.items()
+        }
+
+    def turn(self, me: int, pin: int, value: float) -> None:
+        """Press a button (1), release it (0), or move a slider."""
+        self._turns[me, pin] = turn = object()
+        board = self.boards[me]
+        if value or not board.hands.get(pin):
+            board.hands[pin] = float(value)
+            board.apps.touched(pin)
+        else:  # a click may be too short for a program that looks at its button now and then
+            self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (me, pin, turn))
+
+    def _let_go(self, click):
+        me, pin, turn = click
+        if self._turns[me, pin] is turn:
+            self.boards[me].hands[pin] = 0.0
+            self.boards[me].apps.touched(pin)
+
+    def run_at(self, speed: float) -> None:
+        """Let `speed` seconds pass in a real second; 0: time stands still."""
+        self.speed = min(max(0.0, float(speed)), SPEED_MAX)
 
     def _fails(self, board, error):
         where = error.__traceback__

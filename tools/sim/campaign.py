@@ -32,7 +32,7 @@ KINDS = (
 )
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
 _JUDGED_RUNS = 100  # with fewer runs, that is not checked
-_JUDGED_TIMER_RUNS = 1000  # from so many runs on, each of TIMERS must expire in one of them
+_JUDGED_TIMER_RUNS = 1000  # from so many runs on, each timer must expire in one of them
 _LONG_EVERY = 40  # one seed in so many has the default settings, and outlasts every timer
 _SHORT_EVERY = 4  # one in so many has a short endurance phase
 _JUDGED_BOARDS = 3  # nor with fewer boards: they have hardly any conflicts and snapshots
@@ -49,12 +49,14 @@ def prepare(
     seconds: float = FAULTS_S,
     transcript: list | None = None,
     only: str = "",
+    new_world: Callable[..., World] = World,
 ) -> tuple[World, Faults]:
     """A World, and the Faults that will happen in it. `boards` 0: the seed chooses. `transcript`: a
-    list that gets all actions (see World). `only`: see Faults."""
+    list that gets all actions (see World). `only`: see Faults. `new_world`: takes the arguments of
+    World."""
     options = drawn(seed, boards)
     told = (seed, options["boards"], seconds, only and " ONLY=" + only)
-    world = World(
+    world = new_world(
         seed,
         **options,
         replay="make sim SEED=%d BOARDS=%d SECONDS=%g%s" % told,
@@ -111,6 +113,12 @@ def run(
     command that shows it again. Raises RecordingError.
     """
     world, faults = prepare(seed, boards, seconds, only=only)
+    endurance = Endurance(world, endurance_seconds(seed, seconds, only))
+    return play_run(world, faults, endurance, seconds, record)
+
+
+def play_run(world: World, faults: Faults, last_phase, seconds: float, record: str | None) -> dict:
+    """Play a prepared run; see `run`. `last_phase` has `play()` and `expired`, as an Endurance."""
     first_boards = len(world.boards)
     if record:
         recorder = Recorder(world)
@@ -118,13 +126,12 @@ def run(
         recorder.note("faults: " + ", ".join(faults.kinds))
     began_s = time.perf_counter()
     undecided = 0
-    endurance = Endurance(world, endurance_seconds(seed, seconds, only))
 
     def play():
         nonlocal undecided
         world.run_until(seconds * 1000)
         settle(world)
-        endurance.play()
+        last_phase.play()
         undecided = judge(world)
 
     broken = broken_in(world, play)
@@ -134,7 +141,7 @@ def run(
         recording.close()
     result = {
         "ok": broken is None,
-        "seed": seed,
+        "seed": world.seed,
         "boards": first_boards,
         "faults": faults.kinds,
         "virtual_seconds": round(world.now_us / 1e6, 3),
@@ -143,7 +150,7 @@ def run(
         **{kind: world.checks.counts[kind] for kind in KINDS},
         "operations": len(world.proposals) + len(world.readings),
         "undecided": undecided,
-        "expired": sorted(endurance.expired),
+        "expired": sorted(last_phase.expired),
         "hash": world.hash(),
     }
     if broken is not None:
@@ -168,9 +175,16 @@ def _limits(seed, boards):
     }
 
 
-def fuzz(runs: int, boards: int = 0, seconds: float = FAULTS_S, first_seed: int = 1) -> dict:
+def fuzz(
+    runs: int,
+    boards: int = 0,
+    seconds: float = FAULTS_S,
+    first_seed: int = 1,
+    one_run: Callable[..., dict] = run,
+    timers: tuple[str, ...] = TIMERS,
+) -> dict:
     """Do `runs` runs, with the seeds from `first_seed` on, on all cores of this PC. Stops at the
-    first violation.
+    first violation. `one_run` replaces `run`, and `timers` are those that its runs can reach.
 
     Returns a dict for JSON, with sums over all runs, and the share of runs in which each kind of
     event was `present`, and the number of runs in which each long timer `expired`. `ok` is False if
@@ -179,7 +193,7 @@ def fuzz(runs: int, boards: int = 0, seconds: float = FAULTS_S, first_seed: int 
     """
     began_s = told_s = time.perf_counter()
     results = []
-    one = partial(run, boards=boards, seconds=seconds)
+    one = partial(one_run, boards=boards, seconds=seconds)
     with workers() as pool:
         for result in pool.map(one, range(first_seed, first_seed + runs)):
             results.append(result)
@@ -194,9 +208,9 @@ def fuzz(runs: int, boards: int = 0, seconds: float = FAULTS_S, first_seed: int 
     }
     judged = result["ok"] and runs >= _JUDGED_RUNS and not 0 < boards < _JUDGED_BOARDS
     rare = [kind for kind in KINDS if judged and present[kind] < LEAST_PRESENT]
-    expired = {name: sum(name in result["expired"] for result in results) for name in TIMERS}
+    expired = {name: sum(name in result["expired"] for result in results) for name in timers}
     if judged and runs >= _JUDGED_TIMER_RUNS and not boards and seconds >= FAULTS_S:
-        rare += [name for name in TIMERS if not expired[name]]
+        rare += [name for name in timers if not expired[name]]
     told = {
         "ok": result["ok"] and not rare,
         "runs": len(results),

@@ -92,9 +92,13 @@ class Broker:
         self._asked = []  # (number, topic, text) that nobody has acknowledged
         self._number = 0
 
+    def _connection(self) -> "_Stream":
+        assert self.served_by is not None, "no gateway is connected"
+        return self.served_by
+
     def say(self, topic, text):
         """Somebody says `text` there, at most once."""
-        self.served_by.deliver(0, 0, topic, text)
+        self._connection().deliver(0, 0, topic, text)
 
     def want(self, topic, text):
         """The same, at least once."""
@@ -108,11 +112,11 @@ class Broker:
 
     def in_hand(self):
         """How many changes the board has read, and has not acknowledged."""
-        return len(self._asked) - self.served_by.count_unread(b"/set")
+        return len(self._asked) - self._connection().count_unread(b"/set")
 
     def disconnect(self, reason: int) -> None:
         self.disconnects.append(reason)
-        self.served_by.say(0xE0, bytes([reason]))
+        self._connection().say(0xE0, bytes([reason]))
         self.served_by = None
 
     def check_keep_alive(self, stream: "_Stream") -> None:

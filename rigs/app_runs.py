@@ -1,0 +1,358 @@
+"""The fuzz runs in which nodes run apps and the MQTT gateway, for longer than their timers last.
+
+Such a run begins like any other (tools.sim.campaign), but apps are pushed and the gateway is
+disturbed meanwhile. In its second phase the faults are mild, so that nodes stay up for minutes, and
+the gateway suffers one outage after another. In the end, apps and the gateway must work again.
+
+A timer counts as expired when its effect is seen, not when its time has passed.
+"""
+
+import contextlib
+import io
+from collections.abc import Callable
+from random import Random
+
+from raftnow.firmware.home import entities, gateway
+from raftnow.firmware.storage import nvs
+from raftnow.raft.message import FORWARD, LEADER, ORDER
+from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.wire import EPOCH_MS
+from raftnow.tools.boards.program import pack
+from raftnow.tools.demo.home import home
+from raftnow.tools.demo.world import AppWorld, LiveBoard
+from raftnow.tools.sim import campaign, endurance
+from raftnow.tools.sim.faults import LIVENESS_MS, Faults, demand, settle
+from raftnow.tools.sim.memory_broker import Broker, Router
+from raftnow.tools.sim.world import CLUSTER
+
+EVERY = 30  # one seed in so many is such a run
+FIRST_SEED = 25  # odd, so that none of them replaces a run with an endurance phase
+TIMERS = (
+    "app_backoff",
+    "app_stable",
+    "app_grace",
+    "app_rollback",
+    "app_crash_loop",
+    "router_search",
+    "gateway_retry",
+    "gateway_unreported",
+    "gateway_silent",
+    "gateway_mute",
+    "gateway_without_broker",
+    "broker_connect",
+    "broker_ping",
+    "broker_backlog",
+    "broker_resync",
+    "late_change",
+    "epoch_transfer",
+)
+
+# (nodes, the long outage) of successive runs. A single node has no successor as leader or gateway.
+PLANS = ((1, "no_router"), (3, "no_broker"), (3, "no_ping_answers"), (3, ""))
+_LONG_OUTAGE_MS = 75_000
+_OUTAGES_MS = {"stalled": 8000, "no_forwards": 15_000, "no_reports": 17_000, "isolated": 3000}
+_LOST_TYPES = {"no_forwards": bytes([FORWARD]), "no_reports": bytes([ORDER])}
+_PAUSE_MS = 4000  # before each outage
+_MILD_FAULTS = ("delay", "duplicates", "noise")
+_RECOVERY_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s
+_TICK_MS = 1000
+_MINUTE_MS = 59_000  # as measured by a clock that drifts
+_PINGREQ, _SUBSCRIBE = 0xC0, 0x82
+
+_APP_KEY, _BROKER_KEY = "app", "broker"
+_TOPIC = "raftnow/%s/" % CLUSTER
+_APP = """
+import asyncio, machine, time
+async def main(cluster):
+    print("started", __name__)
+    try:
+        await cluster.add("app", 1)
+        %s
+        await asyncio.sleep(1000)
+    except asyncio.CancelledError:
+        try:
+            await asyncio.sleep(10)
+        except asyncio.CancelledError:
+            print("cancelled again")
+"""
+_STATEMENTS = {
+    "good": "pass",
+    "raises": "1 / 0",
+    "raises_on_one": "1 / (cluster.me - 1)",  # a minority, so there is no rollback
+    "blocks": "time.sleep(20)",
+    "resets": "machine.reset()",
+    "last": "pass",
+}
+_SIGNS = {"cancelled again": "app_grace", "has crashed again": "app_crash_loop"}
+
+
+def _after(target, name: str, watch: Callable) -> None:
+    """Call `watch(result, *arguments)` after each call of the method `name` of `target`."""
+    method = getattr(target, name)
+
+    def watched(*arguments):
+        result = method(*arguments)
+        watch(result, *arguments)
+        return result
+
+    setattr(target, name, watched)
+
+
+class _Broker(Broker):
+    """A broker with the outages of `world`."""
+
+    def __init__(self, world: "FuzzedWorld"):
+        super().__init__(lambda: world.now_ms)
+        self._world = world
+        self._subscriptions = 0  # of the present connection
+
+    def let_in(self, stream) -> None:
+        super().let_in(stream)
+        self._subscriptions = 0
+
+    def hear(self, stream, kind: int, body: bytes) -> None:
+        if kind == _PINGREQ and self._world.outage == "no_ping_answers":
+            stream.sent_ms = self.clock()
+            return
+        if kind == _SUBSCRIBE and stream is self.served_by:
+            self._subscriptions += 1
+            # The first resync of a connection does not wait for the timer.
+            self._world.note("broker_resync", self._subscriptions > 2)
+        super().hear(stream, kind, body)
+
+
+class _Node(LiveBoard):
+    """A node with a router in memory. It tells its world which timers expire."""
+
+    world: "FuzzedWorld"
+
+    def new_router(self) -> Router:
+        self._router = Router(self.world.broker, lambda: self.world.now_ms)
+        self._router.channel = self.world.broker.channel = self.config.channel
+        _after(self._router, "connect", self._on_connect)
+        return self._router
+
+    def boot(self, now_us: int) -> None:
+        super().boot(now_us)
+        self._has_waited = False  # as leader, for almost a minute after the end of its epoch
+        assert self.running.gateway is not None
+        self._gateway: gateway.Gateway = self.running.gateway
+        _after(self._gateway, "_does_well", self._on_verdict)
+        _after(self._gateway, "_say", self._on_report)
+        _after(self._gateway, "_serve", self._on_attempt)
+
+    def hear(self, frame: bytes, rssi: int) -> None:
+        if self._router.listens() and frame[1:2] != _LOST_TYPES.get(self.world.outage):
+            super().hear(frame, rssi)
+
+    def run_program(self, driver) -> None:
+        note = self.world.note
+        overdue_ms = driver.codec.clock(self.clock_ms()) - EPOCH_MS
+        note("epoch_transfer", self._has_waited and overdue_ms < 0)
+        self._has_waited = overdue_ms > _MINUTE_MS and driver.raft.role == LEADER
+        note("app_rollback", driver.programs.rollback_error)
+        super().run_program(driver)
+
+    def is_gateway(self) -> bool:
+        """True if the node is up, and believes that it is appointed."""
+        return self.alive and self._gateway.is_named()
+
+    def _on_verdict(self, does_well: bool, now_ms: int) -> None:
+        """The leader has decided whether to keep the gateway."""
+        leader, note = self._gateway, self.world.note
+        if does_well or not leader._named:
+            return
+        if leader._said is None:
+            note("gateway_unreported")
+        elif leader._said & 0xFF == gateway.SERVES:
+            note("gateway_mute" if leader._there_ms == now_ms else "gateway_silent")
+        elif leader._said & 0xFF == gateway.NO_BROKER:
+            note("gateway_without_broker", now_ms - leader._told_ms < gateway._SILENT_MS)
+
+    def _on_report(self, _, kind: int, number: int = 0) -> None:
+        if kind == gateway.FAILED:
+            self.world.failed_gateway = self.id
+        self.world.note("router_search", kind == gateway.NO_ROUTER and not self._has_connected)
+
+    def _on_attempt(self, _) -> None:
+        self._has_connected = False
+        self.world.note("gateway_retry", self._gateway._again_ms)
+
+    def _on_connect(self, stream, *address) -> None:
+        world = self.world
+        self._has_connected = True
+
+        def on_close(_) -> None:
+            # In these outages nobody else ends the connection: the gateway has given up on it.
+            if self.alive and self._gateway._word == gateway.NO_BROKER:
+                world.note("broker_connect", not stream.sent_ms)
+                world.note("broker_ping", stream.is_stalled)
+                world.note("broker_backlog", world.outage == "no_ping_answers")
+
+        stream.is_open = lambda: world.outage != "no_broker"
+        _after(stream, "close", on_close)
+
+
+class FuzzedWorld(AppWorld):
+    """A checked world with apps and a broker, and the last phase of its run.
+
+    Attributes:
+        expired: Those of TIMERS that were seen to expire.
+        outage: What is wrong with the gateway's surroundings now; "": nothing.
+        failed_gateway: A node whose gateway has caught an unexpected exception, or 0.
+    """
+
+    boards: dict[int, _Node]
+
+    def __init__(self, seed: int, **options):
+        self.expired: set[str] = set()
+        self.outage = ""
+        self.failed_gateway = 0
+        self.broker = _Broker(self)
+        self._draws = Random("%d/apps" % seed)
+        self._said: dict[int, str] = {}  # node id -> the last line on its console
+        self._changes = 0
+        options["settings"] = {"home": home("10.0.0.5", 1883)}
+        super().__init__(self._on_console, seed, **options)
+        self._tick()
+
+    def board_class(self, number: int) -> type[_Node]:
+        return _Node
+
+    def note(self, timer: str, has_expired: object = True) -> None:
+        """Add `timer` to `expired`, if it `has_expired`."""
+        if has_expired:
+            self.expired.add(timer)
+
+    def disturb_for(self, seconds: float) -> None:
+        """Push random apps and cause random outages during the next `seconds`."""
+        end_us = self.now_us + int(seconds * 1_000_000)
+        for _ in range(int(seconds / 5)):
+            app = self._draws.choice(("good", "raises", "blocks", "resets"))
+            outage = self._draws.choice(("", "no_router", "no_broker", "stalled"))
+            self.at(self._draws.randrange(self.now_us, end_us), self._push_app, app)
+            self.at(self._draws.randrange(self.now_us, end_us), self._begin_outage, outage)
+
+    def repair(self) -> None:
+        self._begin_outage("")
+        super().repair()
+
+    def play(self) -> None:
+        """Play the second phase in a repaired cluster. Raises Violation."""
+        self.run(LIVENESS_MS)  # the orders to run the apps of the first phase end
+        for app in ("raises", "resets"):
+            self._demand_app("good")
+            self._push_app(app)
+            self.run(2 * _PAUSE_MS)
+        for me in self.boards:
+            self.age(me, LIVENESS_MS)
+            self.reset(me)
+        self._demand_app("good")
+        self._demand_gateway()
+        self._push_app("raises_on_one" if len(self.boards) > 1 else "good")
+        outages = [*_OUTAGES_MS.items(), (plan_of(self.seed)[1], _LONG_OUTAGE_MS)]
+        self._draws.shuffle(outages)
+        seconds = sum(_PAUSE_MS + ms for _, ms in outages) / 1000
+        Faults(self, seconds, self._draws.choice(_MILD_FAULTS))
+        for outage, ms in outages:
+            self.run(_PAUSE_MS)
+            self._begin_outage(outage)
+            self.run(ms)
+            self._begin_outage("")
+            self.heal()
+        self.note("app_stable", any(b.identity.numbers.get(nvs.GOOD_PROGRAM) for b in self.alive()))
+        settle(self)
+        self._demand_app("last")
+        self._demand_gateway()
+        settle(self)
+
+    def _answer(self, reading, code, driver) -> None:
+        """The linearizability checker does not know the writes of apps and of the gateway."""
+        super()._answer(reading, code, driver)
+        if reading.values is not None:
+            reading.values.pop(_APP_KEY, None)
+            reading.values.pop(_BROKER_KEY, None)
+
+    def _on_console(self, me: int, text: str) -> None:
+        before, self._said[me] = self._said.get(me, ""), text
+        self.note(
+            "app_backoff", before.endswith("again in 60 s") and text == "started raises_on_one"
+        )
+        for sign, timer in _SIGNS.items():
+            self.note(timer, sign in text)
+
+    def _push_app(self, name: str) -> None:
+        self.push(pack(name, {name: (_APP % _STATEMENTS[name]).encode()}).image)
+
+    def _begin_outage(self, outage: str) -> None:
+        self.outage = outage
+        self.broker.has_router = outage != "no_router"
+        connection = self.broker.served_by
+        if connection is not None and outage == "stalled":
+            connection.is_stalled = True
+        elif connection is not None and outage == "no_broker":
+            self.broker.disconnect(0x8B)  # the server is shutting down
+        elif outage == "isolated":
+            named = [me for me, node in self.boards.items() if node.is_gateway()]
+            self.partition([named, [me for me in self.boards if me not in named]])
+
+    def _tick(self, _=None) -> None:
+        """What the broker's other clients do each second."""
+        self.at(self.now_us + 1000 * _TICK_MS, self._tick, None)
+        if self.failed_gateway:
+            facts = "the gateway of node %d has raised an exception" % self.failed_gateway
+            raise self.violation("no board fails", facts)
+        broker = self.broker
+        given_up = tuple(OUTCOME_TEXTS[code] for code in entities._AGAIN)
+        for topic, text in broker.said:
+            self.note("late_change", topic == _TOPIC + "result" and text.endswith(given_up))
+        broker.said.clear()
+        if broker.served_by is not None and not broker.served_by.is_stalled:
+            broker.say("homeassistant/status", "online")
+        if not broker.unacknowledged():
+            self._changes += 1
+            broker.want(_TOPIC + "database/%s/set" % _BROKER_KEY, str(self._changes))
+
+    def _demand_app(self, name: str) -> None:
+        """Push an app; every node has to start it."""
+        demand(self, lambda: len(self.alive()) == len(self.boards), "every node is up")
+        self._push_app(name)
+        started = dict.fromkeys(self.boards, "started " + name)
+        demand(self, lambda: self._said == started, "the app %r runs on every node" % name)
+
+    def _demand_gateway(self) -> None:
+        """A gateway has to be active: a new change is committed, and published."""
+        topic, before = _TOPIC + "database/" + _BROKER_KEY, self._changes
+
+        def is_committed() -> bool:
+            return int(self.broker.kept.get(topic, 0)) > before
+
+        demand(self, is_committed, "a change from the broker", _RECOVERY_MS)
+
+
+def plan_of(seed: int) -> tuple[int, str]:
+    """The item of PLANS for a run."""
+    return PLANS[seed // EVERY % len(PLANS)]
+
+
+def run(
+    seed: int,
+    boards: int = 0,
+    seconds: float = campaign.FAULTS_S,
+    record: str | None = None,
+    only: str = "",
+) -> dict:
+    """As tools.sim.campaign.run, but one seed in EVERY has apps and the gateway."""
+    if seed % EVERY != FIRST_SEED or only or seconds < campaign.FAULTS_S:
+        return campaign.run(seed, boards, seconds, record, only)
+    boards = boards or plan_of(seed)[0]
+    world, faults = campaign.prepare(seed, boards, seconds, new_world=FuzzedWorld)
+    assert isinstance(world, FuzzedWorld)
+    world.disturb_for(seconds)
+    with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
+        return campaign.play_run(world, faults, world, seconds, record)
+
+
+def fuzz(runs: int, boards: int, seconds: float, first_seed: int) -> dict:
+    """As tools.sim.campaign.fuzz, with these runs and their timers."""
+    return campaign.fuzz(runs, boards, seconds, first_seed, run, endurance.TIMERS + TIMERS)

@@ -1,0 +1,47 @@
+"""The fuzz runs with apps and the gateway reach their timers, and notice a broken one."""
+
+import pytest
+
+from raftnow.firmware.home import gateway
+from raftnow.firmware.programs import runner
+from raftnow.tools.sim import campaign
+from rigs import app_runs
+from rigs.app_runs import EVERY, FIRST_SEED, PLANS, TIMERS
+
+NEVER_MS = 1 << 29
+
+
+def run_without_expiries(seed: int, boards: int, seconds: float) -> dict:
+    return {"ok": True, "expired": ["reached"], **dict.fromkeys(campaign._SUMS, 1)}
+
+
+def test_a_campaign_fails_if_a_timer_never_expires():
+    report = campaign.fuzz(1000, one_run=run_without_expiries, timers=("reached", "missed"))
+    assert not report["ok"] and report["rare"] == ["missed"]
+
+
+@pytest.mark.slow
+def test_a_correct_cluster_passes_and_every_timer_expires():
+    missing = set(TIMERS)
+    for number in range(2 * len(PLANS)):
+        result = app_runs.run(FIRST_SEED + number * EVERY)
+        assert result["ok"], result["violation"]
+        missing -= set(result["expired"])
+        if not missing:
+            return
+    pytest.fail("never expired: %s" % missing)
+
+
+@pytest.mark.slow
+def test_an_app_that_never_becomes_stable_is_noticed(monkeypatch):
+    monkeypatch.setattr(runner, "_STABLE_MS", NEVER_MS)
+    result = app_runs.run(FIRST_SEED)
+    assert result["ok"] and "app_stable" not in result["expired"]
+
+
+@pytest.mark.slow
+def test_a_gateway_that_never_tries_again_is_noticed_and_the_run_replays(monkeypatch):
+    monkeypatch.setattr(gateway, "_AGAIN_MS", NEVER_MS)
+    first = app_runs.run(FIRST_SEED)
+    assert "a change from the broker" in first["violation"]["facts"]
+    assert app_runs.run(FIRST_SEED, first["boards"])["hash"] == first["hash"]
