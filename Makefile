@@ -15,7 +15,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # here so that environment variables of the same names have no effect.
 ARGS :=
 APP :=
-BOARDS :=
+NODES :=
 MINUTES :=
 NAME :=
 ONLY :=
@@ -42,9 +42,9 @@ help: ## show this list
 # For users.
 
 demo: $(VENV)/base.installed $(if $(SCREEN),qt) ## try it without hardware; APP=file runs your app
-	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ARGS)
+	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
-flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
+flash: $(VENV)/flash.installed ## make a cluster of the nodes on USB; APP=file, PORT=one serial port
 	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS)
 
 viewer: qt ## show your cluster in the desktop viewer
@@ -71,13 +71,13 @@ lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VEN
 	@$(BIN)/basedpyright --project pyright-host.json
 
 sim: $(VENV)/base.installed ## one simulator run with random faults; SEED=n chooses it
-	@$(RIGS) sim $(SEED:%=--seed %) $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
+	@$(RIGS) sim $(SEED:%=--seed %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
 
 fuzz: $(VENV)/base.installed ## RUNS=n simulator runs, until one violates an invariant
-	@$(RIGS) fuzz $(RUNS:%=--runs %) $(SEED:%=--seed %) $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ARGS)
+	@$(RIGS) fuzz $(RUNS:%=--runs %) $(SEED:%=--seed %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 shrink: $(VENV)/base.installed ## reduce the failing fuzz run SEED=n to a short scenario
-	@$(RIGS) shrink $(SEED) $(BOARDS:%=--boards %) $(SECONDS:%=--seconds %) $(ARGS)
+	@$(RIGS) shrink $(SEED) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 explore: $(VENV)/base.installed ## visit the states that three nodes can reach, up to STATES=n
 	@$(RIGS) explore $(STATES:%=--states %) $(ARGS)
@@ -89,7 +89,7 @@ mutants: $(VENV)/test.installed ## put known bugs into the firmware: the tests m
 	@$(RIGS) mutants $(if $(ONLY),--only "$(ONLY)") $(ARGS)
 
 soak: $(VENV)/test.installed ## run virtual boards with faults for MINUTES=n
-	@$(RIGS) soak $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(BOARDS:%=--boards %) $(ARGS)
+	@$(RIGS) soak $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(NODES:%=--nodes %) $(ARGS)
 
 home: $(VENV)/test.installed ## test virtual boards with Mosquitto
 	@$(RIGS) home $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)

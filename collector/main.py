@@ -1,7 +1,7 @@
 """Runs a board as a collector. There are three ways to connect it with the PC:
 
 access point   the collector makes a WPA2 network, on the cluster's channel
-station        it joins a router's network: the router decides the channel, and the boards follow
+station        it joins a router's network: the router decides the channel, and the nodes follow
 serial         the USB cable, with `raftnow bridge` on the PC
 """
 

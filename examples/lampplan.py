@@ -1,4 +1,4 @@
-"""A state machine of your own: all boards share how bright a lamp is at each time of the day."""
+"""A state machine of your own: all nodes share how bright a lamp is at each time of the day."""
 
 from binascii import crc32
 from struct import pack, unpack

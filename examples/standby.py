@@ -1,6 +1,6 @@
-"""A sensor with standby: one board measures for all. If it fails, another board takes over.
+"""A sensor with standby: one node measures for all. If it fails, another node takes over.
 
-The leader measures, and writes the value for all boards. The others print a warning if the value is
+The leader measures, and writes the value for all nodes. The others print a warning if the value is
 too old.
 """
 
@@ -31,5 +31,5 @@ async def main(cluster):
             if await cluster.set(VALUE, measure()):
                 await cluster.add(COUNT, 1)
         elif time.ticks_diff(time.ticks_ms(), changed_ms) > OLD_MS:
-            print("no board measures")
+            print("no node measures")
         await asyncio.sleep(PERIOD_S)

@@ -27,7 +27,7 @@ ORDER_RUN = const(6)
 ORDER_FAILS = const(7)
 ORDER_PATCH = const(8)
 ORDER_SERVES = const(9)
-ORDER_RESTART = const(10)  # this one goes to any board
+ORDER_RESTART = const(10)  # this one goes to any node
 
 # Why an ORDER or a FAULT was rejected. These share one range with the results in raft.message.
 NOT_A_VOTER = const(26)

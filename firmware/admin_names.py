@@ -5,13 +5,13 @@ from raftnow.raft.outcomes import OUTCOME_TEXTS
 
 ORDER_TEXTS = {
     admin.ORDER_TRANSFER: "hand leadership over",
-    admin.ORDER_REMOVE: "remove the board",
-    admin.ORDER_PROMOTE: "make the board a voter",
-    admin.ORDER_DEMOTE: "make the board a learner",
+    admin.ORDER_REMOVE: "remove the node",
+    admin.ORDER_PROMOTE: "make the node a voter",
+    admin.ORDER_DEMOTE: "make the node a learner",
     admin.ORDER_MOVE: "move the cluster to that channel",
-    admin.ORDER_RUN: "have all boards run that program",
-    admin.ORDER_FAILS: "take back a program that fails on most boards",
-    admin.ORDER_PATCH: "have all boards take that patch",
+    admin.ORDER_RUN: "have all nodes run that program",
+    admin.ORDER_FAILS: "take back a program that fails on most nodes",
+    admin.ORDER_PATCH: "have all nodes take that patch",
     admin.ORDER_SERVES: "note that the sender can be the MQTT gateway",
     admin.ORDER_RESTART: "restart with that patch",
 }
@@ -44,7 +44,7 @@ PART_TEXTS = {
 
 # Every code that an OUTCOME frame can carry.
 RESULT_TEXTS = OUTCOME_TEXTS | {
-    admin.NOT_A_VOTER: "rejected: that board is no voter that could take over",
+    admin.NOT_A_VOTER: "rejected: that node is no voter that could take over",
     admin.BAD_ORDER: "rejected: this firmware does not know the order",
     admin.BAD_CHANGE: (
         "rejected: the node is not a member or already has that role, or there would be too many"

@@ -1,9 +1,9 @@
-"""One clock for all boards: each heartbeat (AppendEntries) carries the leader's time.
+"""One clock for all nodes: each heartbeat (AppendEntries) carries the leader's time.
 
 A heartbeat arrives late, because it takes time on the air and may have to wait, but never early. So
-the least delayed one of the last few counts. A board that becomes leader continues with the time
+the least delayed one of the last few counts. A node that becomes leader continues with the time
 that it has. This is not the time of day: it starts when the cluster starts, and again after all
-boards were off at once.
+nodes were off at once.
 """
 
 from raftnow.raft.message import const
@@ -21,10 +21,10 @@ def difference(a, b):
 
 
 class ClusterClock:
-    """`now_ms` is always the board's own clock: milliseconds that never wrap."""
+    """`now_ms` is always the node's own clock: milliseconds that never wrap."""
 
     def __init__(self):
-        self._offset_ms = 0  # cluster's time minus the board's own clock
+        self._offset_ms = 0  # cluster's time minus the node's own clock
         self._beats = 0  # heartbeats since the offset was last set
         self._least_late_ms = 0  # of these: how far the least delayed one is behind our time
         self._set_ms = None

@@ -13,7 +13,7 @@ LINKS = ("access point", "station", "serial")
 class Settings:
     """`link`: one of LINKS; `ssid`, `password`: of the network that it makes or joins; `clusters`:
     the hashes of the cluster's titles, oldest generation first; `discovery_key`: 32 bytes, for
-    finding the boards and recognising PCs (raft.auth); `key_number`; `udp_host`, `udp_port`: where
+    finding the nodes and recognising PCs (raft.auth); `key_number`; `udp_host`, `udp_port`: where
     it listens.
 
     Removes the settings that it knows from `values`. Raises ConfigError.

@@ -1,10 +1,10 @@
-"""Fault injection: a PC makes a board lose frames, pause or restart, to test the cluster.
+"""Fault injection: a PC makes a node lose frames, pause or restart, to test the cluster.
 
-Only boards with `faults` in their config have this. `Faults` replaces the radio for the driver, and
+Only nodes with `faults` in their config have this. `Faults` replaces the radio for the driver, and
 drops frames. Each fault ends when its time is over, even if the PC is gone, and a restart ends all.
-Frames about faults always get through, in both directions: a PC can always heal the board.
+Frames about faults always get through, in both directions: a PC can always heal the node.
 
-Data of a FAULT (raft.wire): amount u16, duration u16 in seconds, then ids of boards.
+Data of a FAULT (raft.wire): amount u16, duration u16 in seconds, then ids of nodes.
 """
 
 from struct import pack, unpack_from
@@ -15,8 +15,8 @@ from raftnow.raft.message import const
 from raftnow.raft.wire import HEADER_SIZE
 
 HEAL = const(0)  # end all faults
-MUTE = const(1)  # the board loses `amount` percent of what it sends
-DEAFEN = const(2)  # it loses `amount` percent of what it hears from these boards; no ids: from all
+MUTE = const(1)  # the node loses `amount` percent of what it sends
+DEAFEN = const(2)  # it loses `amount` percent of what it hears from these nodes; no ids: from all
 PAUSE = const(3)  # it stops for `amount` ms, while its clock continues
 REBOOT = const(4)
 STEP_DOWN = const(5)  # a leader becomes a follower, and lets others be elected
@@ -43,7 +43,7 @@ def step_down(raft):
 class Faults:
     """Wraps `radio`, a firmware.radio.espnow.Radio or a simulated one.
 
-    `clock_ms()`: milliseconds that never wrap; `random_below(n)`; `sleep_ms(n)`: stop the board for
+    `clock_ms()`: milliseconds that never wrap; `random_below(n)`; `sleep_ms(n)`: stop the node for
     so long; `restart(why)`: reset the chip; `pause_max_ms`: in a longer pause, the watchdog would
     restart the board.
     """
@@ -101,7 +101,7 @@ class Faults:
     # The radio, for the driver.
 
     def receive(self):
-        """As `Radio.receive`, without the frames that the board loses."""
+        """As `Radio.receive`, without the frames that the node loses."""
         if self._answered:
             self._answered = False
             act, self._next = self._next, None
@@ -122,7 +122,7 @@ class Faults:
         return True
 
     def send(self, frame):
-        """As `Radio.send`. Frames that the board loses count as sent."""
+        """As `Radio.send`. Frames that the node loses count as sent."""
         kind, dst = frame[1], frame[5]
         if codes.FIRST_PC <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.OUTCOME):
             self._answered = self._next is not None and kind == codes.OUTCOME

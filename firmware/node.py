@@ -13,7 +13,7 @@ from raftnow.raft.message import NOBODY, const
 
 _WAIT_MAX_MS = const(10)  # then other tasks, such as the program's, get their turn
 _AWAKE_MS = const(3)  # if there is more to do so soon, a longer sleep would miss it
-# Bytes, on boards that may serve the home's broker. More garbage splits the free memory into short
+# Bytes, on nodes that may serve the home's broker. More garbage splits the free memory into short
 # pieces. For a long object, the heap then takes memory that Wi-Fi needs.
 _GARBAGE_MAX = const(16_000)
 
@@ -37,7 +37,7 @@ class Node:
         self._radio_check = RadioCheck(radio)
 
     def run(self, program):
-        """Run until this board is to run another program than `program`."""
+        """Run until this node is to run another program than `program`."""
         while self.driver.programs.runs == program:
             self.step()
 
@@ -53,7 +53,7 @@ class Node:
         try:
             due_ms = driver.step()
         except MustRejoin:
-            supervisor.restart("its cluster was recovered without this board")
+            supervisor.restart("its cluster was recovered without this node")
         now_ms = supervisor.clock.now_ms()
         if driver.gateway is not None:
             driver.gateway.turn(now_ms)
@@ -61,7 +61,7 @@ class Node:
         if self._led is not None:
             self._led.show(driver.raft, driver.joining, now_ms)
         self._garbage.collect_if_quiet(self._radio.heard, self._is_quiet)
-        # The only voter leads alone. A router may keep the board away from the cluster's channel.
+        # The only voter leads alone. A router may keep the node away from the cluster's channel.
         may_be_alone = driver.raft.leader != NOBODY or driver.channels.is_held
         failure = self._radio_check.failure(now_ms, may_be_alone)
         if failure is not None:

@@ -1,4 +1,4 @@
-"""Answers the requests of PCs: polls for the board's state, orders, and faults to inject."""
+"""Answers the requests of PCs: polls for the node's state, orders, and faults to inject."""
 
 from raftnow.firmware import admin
 from raftnow.firmware.health import counts
@@ -59,7 +59,7 @@ class Requests:
         asker = (message.src, message.incarnation, message.epoch, message.request)
         code = codes.ACCEPTED if asker == self._accepted else self._obey(message)
         if message.src < codes.FIRST_PC:
-            return  # boards expect no answer, and repeat the order if necessary
+            return  # nodes expect no answer, and repeat the order if necessary
         if code == codes.ACCEPTED:
             self._accepted = asker
         self._replica.proposals.send_outcome(asker, code, 0, 0)

@@ -23,7 +23,7 @@ _PROGRAMS = ("app.py", "app.mpy")
 
 
 def start(collect):
-    """Set up this board in the role that its config says. `collect(config)` runs a collector.
+    """Set up this node in the role that its config says. `collect(config)` runs a collector.
 
     Returns (`run`, None), where `run()` does not return. Or (None, why) if a restart would not
     help: then the board stays at the prompt, where mpremote can reach it.
@@ -37,12 +37,12 @@ def start(collect):
     except ConfigError as error:
         return None, "config: %s" % error
     except JournalDamaged as error:
-        return None, "the journal cannot be used, so this board does not take part: %s" % error
+        return None, "the journal cannot be used, so this node does not take part: %s" % error
     return lambda: _run(node), None
 
 
 def _run(node):
-    """Run the node, and beside it the program that this board is to run, if there is one."""
+    """Run the node, and beside it the program that this node is to run, if there is one."""
     replica, programs = node.driver.replica, node.driver.programs
     is_start = True
     try:
@@ -61,7 +61,7 @@ def _run(node):
 
 
 def member(config):
-    """Start this board as a member of the cluster; returns its `firmware.node.Node`. Raises
+    """Start this node as a member of the cluster; returns its `firmware.node.Node`. Raises
     ConfigError if the LED's GPIO does not exist."""
     led = None if config.led < 0 else Led(_light(config.led, config.led_low))
     watchdog = supervisor.start_watchdog(config.watchdog_s)
@@ -105,7 +105,7 @@ def member(config):
     driver.start()
     print("raftnow: node %d, up" % config.id)
     if driver.lost:
-        print("raftnow: this board does not vote until the leader lets it in:", driver.lost)
+        print("raftnow: this node does not vote until the leader lets it in:", driver.lost)
     return node
 
 
@@ -120,5 +120,5 @@ def _light(pin, is_low):
 
 
 def _has_program():
-    """True if this board has a program of its own (firmware.programs.board_runner)."""
+    """True if this node has a program of its own (firmware.programs.board_runner)."""
     return any(name in os.listdir("/") for name in _PROGRAMS)

@@ -1,4 +1,4 @@
-"""The cluster in a terminal of at least 80 by 24 letters: the leader, a line for each board,
+"""The cluster in a terminal of at least 80 by 24 letters: the leader, a line for each node,
 events.
 
 It uses the same model as the window, without Qt. Colours only repeat what text and signs show.
@@ -11,13 +11,13 @@ from textual.widgets import DataTable, Footer, Input, Label, RichLog
 
 from raftnow.host_ui.client.database import shortened
 from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.model.board_state import ROLE_SIGNS, counted
 from raftnow.host_ui.model.filter import Filter, FilterError
+from raftnow.host_ui.model.node_state import ROLE_SIGNS, counted
 from raftnow.raft.message import NOBODY
 
 PUMP_S = 0.05
 SHOW_S = 0.2
-FACTS = ("board", "role", "term", "vote", "last", "flash", "commit", "apply")
+FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6)
 NARROW = 70  # letters in a line: a narrower terminal, such as a phone, does not show DETAILS
 DETAILS = range(2, 7)  # columns
@@ -57,13 +57,13 @@ class Terminal(App):
         self._columns = None
 
     def compose(self):
-        self._state = Label("looking for the boards …", id="state", markup=False)
-        self._boards = DataTable(cursor_type="none", zebra_stripes=True, cell_padding=0)
+        self._state = Label("looking for the nodes …", id="state", markup=False)
+        self._nodes = DataTable(cursor_type="none", zebra_stripes=True, cell_padding=0)
         self._event_log = RichLog(wrap=False, max_lines=1000, auto_scroll=True)
         self._line = Input(
             placeholder="For example type:election node:4, or a word. Then press Enter"
         )
-        yield from (self._state, self._boards, self._event_log, self._line, Footer())
+        yield from (self._state, self._nodes, self._event_log, self._line, Footer())
 
     def on_mount(self):
         self.set_interval(PUMP_S, self._pump)
@@ -91,9 +91,9 @@ class Terminal(App):
             return
         model, link = self._watching.live.model, self._watching.link
         self._state.update(printable(_state(model, link)))
-        nodes, places = model.nodes(), model.places()
+        nodes, places = model.node_ids(), model.places()
         names = ["[%s]" % shortened(printable(str(place)), LETTERS_MAX) for place in places]
-        databases = [board.database for board in model.boards.values() if board.database]
+        databases = [node.database for node in model.nodes.values() if node.database]
         widths = [
             max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(place))) + 2 for d in databases)])
             for name, place in zip(names, places, strict=True)
@@ -102,19 +102,19 @@ class Terminal(App):
         if (nodes, places, widths, hidden) != self._columns:
             self._columns = nodes, places, widths, hidden
             self._lay_out(nodes, [*FACTS, *names], [*WIDTHS, *widths], hidden)
-        for node in nodes:
-            for column, text in enumerate(_row(model, node, places)):
+        for node_id in nodes:
+            for column, text in enumerate(_row(model, node_id, places)):
                 if column not in hidden:
-                    self._boards.update_cell(str(node), str(column), text)
+                    self._nodes.update_cell(str(node_id), str(column), text)
 
     def _lay_out(self, nodes, names, widths, hidden):
-        """Create the table, with a row for each board. It can be scrolled."""
-        self._boards.clear(columns=True)
+        """Create the table, with a row for each node. It can be scrolled."""
+        self._nodes.clear(columns=True)
         for column, (name, width) in enumerate(zip(names, widths, strict=True)):
             if column not in hidden:
-                self._boards.add_column(Text(name), key=str(column), width=width)  # no markup
+                self._nodes.add_column(Text(name), key=str(column), width=width)  # no markup
         for node in nodes:
-            self._boards.add_row(*("" for _ in self._boards.columns), key=str(node))
+            self._nodes.add_row(*("" for _ in self._nodes.columns), key=str(node))
 
     def on_app_blur(self, event):
         """Do not dim the keys while another window has the focus."""
@@ -151,14 +151,14 @@ def _fields(event):
 
 def _state(model, link):
     trouble = link.trouble()
-    if trouble or not model.boards:
-        return trouble or "looking for the boards …"
+    if trouble or not model.nodes:
+        return trouble or "looking for the nodes …"
     leader = model.leader()
     state = "no leader, term %s" % model.term
     if leader is not None:
-        state = "♛ board %d leads term %d" % (leader, model.term)
-    heard = sum(not board.silent for board in model.boards.values())
-    state += "  ·  %s heard" % counted(heard, len(model.boards))
+        state = "♛ node %d leads term %d" % (leader, model.term)
+    heard = sum(not node.silent for node in model.nodes.values())
+    state += "  ·  %s heard" % counted(heard, len(model.nodes))
     if model.commit_index is not None:
         state += "  ·  committed to %d" % model.commit_index
     return state + ("  ·  ⚠ %d alarms" % model.alarms if model.alarms else "")
@@ -168,22 +168,22 @@ def _shown(value):
     return "–" if value is None else shortened(printable(str(value)), LETTERS_MAX)
 
 
-def _row(model, node, places):
-    board = model.boards[node]
-    role = "silent" if board.silent else board.role_name
-    sign = "✕" if board.silent else ROLE_SIGNS[role]
-    style = "dim" if board.silent else "bold" if node == model.leader() else ""
-    vote = "–" if board.vote == NOBODY else board.vote
+def _row(model, node_id, places):
+    node = model.nodes[node_id]
+    role = "silent" if node.silent else node.role_name
+    sign = "✕" if node.silent else ROLE_SIGNS[role]
+    style = "dim" if node.silent else "bold" if node_id == model.leader() else ""
+    vote = "–" if node.vote == NOBODY else node.vote
     short = {"pre-candidate": "pre-cand."}.get(role, role)
-    facts = [f"{sign} {node}", short, board.term, vote, board.last_index, board.durable_index]
-    facts += [board.commit_index, board.applied_index]
+    facts = [f"{sign} {node_id}", short, node.term, vote, node.last_index, node.durable_index]
+    facts += [node.commit_index, node.applied_index]
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)
     for place in places:
-        if board.database is None:
+        if node.database is None:
             yield Text("·", "dim")
-        elif model.differs(node, place):
-            yield Text("≠" + _shown(board.database.get(place)), "bold red")
+        elif model.differs(node_id, place):
+            yield Text("≠" + _shown(node.database.get(place)), "bold red")
         else:
-            old = board.silent or board.outdated
-            yield Text(_shown(board.database.get(place)), "dim" if old else "")
+            old = node.silent or node.outdated
+            yield Text(_shown(node.database.get(place)), "dim" if old else "")

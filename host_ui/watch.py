@@ -19,9 +19,9 @@ PUMP_S = 0.05
 
 def line(event: Event, since_ms: int) -> str:
     """One event as text; its time counts from `since_ms`."""
-    board = "     -" if event.node is None else "board %d" % event.node
+    node = "     -" if event.node is None else "node %d" % event.node
     at_s = (event.at_ms - since_ms) / 1000
-    return "%8.3f s  %-9s %-9s %s" % (at_s, event.kind, board, printable(event.text))
+    return "%8.3f s  %-9s %-9s %s" % (at_s, event.kind, node, printable(event.text))
 
 
 @contextlib.contextmanager
@@ -89,7 +89,7 @@ def judged(history: History) -> Iterator[str]:
         yield "✘ %s: %s" % (alarm.property, alarm.text)
         for claim in (alarm.one, alarm.other):
             at_s = (claim.source.at_ms - history.first_ms) / 1000
-            yield "    board %d, %.3f s, %s: %s" % (claim.node, at_s, claim.frame, claim.text)
+            yield "    node %d, %.3f s, %s: %s" % (claim.node, at_s, claim.frame, claim.text)
     yield "%d frames were checked, and %d missed" % (judge.frames, judge.missed)
 
 

@@ -1,7 +1,7 @@
 """Who acknowledges an AppendEntries, and when (docs/protocol.md, acks in turn, overhearing).
 
 Each ack costs the channel as much as the frame that it answers. So the leader names in each frame
-the boards that are to answer, and they answer one after the other:
+the nodes that are to answer, and they answer one after the other:
 
     an idle voter          every fourth heartbeat
     a learner              every eighth, as there may be many
@@ -9,7 +9,7 @@ the boards that are to answer, and they answer one after the other:
     or that a read needs
     everybody              if that was not enough, or if too few were heard recently
 
-Acks are broadcast, so all boards hear them. A follower that holds the leader's entries of this
+Acks are broadcast, so all nodes hear them. A follower that holds the leader's entries of this
 term, and hears that a majority has them on flash, knows without another frame that they are
 committed.
 """
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 _BEATS = const(4)  # heartbeats from one ack of an idle voter to its next
 _FRESH_BEATS = const(3)  # heartbeats within which a majority should answer: as long as a lease
 _GUARD_SLOTS = const(6)  # until the last ack that was asked for is heard and handled
-_NOT_ASKED = const(2)  # order of answers: voters (0), learners (1), boards that were not asked
+_NOT_ASKED = const(2)  # order of answers: voters (0), learners (1), nodes that were not asked
 
 
 # The leader asks.
@@ -184,7 +184,7 @@ class Heard:
         # Our next ack names the newest AppendEntries, by its epoch and sequence.
         self.epoch = self.seq = 0
         self.promised = False  # whether we have given the promise that it asks for
-        self.answered = 0  # bits of the boards that have also answered it
+        self.answered = 0  # bits of the nodes that have also answered it
         self.drop_ack()
 
     def differ_from(self, index: int) -> None:
@@ -257,7 +257,7 @@ def _is_asked(raft: "Raft", message: "Message") -> bool:
 
 
 def _answer_in_turn(raft: "Raft", message: "Message", is_asked: bool) -> None:
-    """Answer one after the other, voters first; with each frame, another board begins. A board that
+    """Answer one after the other, voters first; with each frame, another node begins. A node that
     was not asked waits until all others have answered."""
     heard = raft.heard
     members = raft.configuration.members
@@ -345,7 +345,7 @@ def _leader_knows(raft: "Raft", index: int) -> bool:
 
 
 def on_ack(raft: "Raft", message: "Message") -> None:
-    """Another board acknowledges entries to this term's leader: count that, too."""
+    """Another node acknowledges entries to this term's leader: count that, too."""
     if message.term != raft.term or not message.flags & SUCCESS:
         return
     heard = raft.heard

@@ -1,7 +1,7 @@
 """Entries for a candidate whose log is too short (docs/protocol.md, entries for a candidate).
 
-That candidate may be the only board that a majority hears: then Raft alone could never elect a
-leader. So a board that refuses to vote for it sends it the entries that it lacks. That commits
+That candidate may be the only node that a majority hears: then Raft alone could never elect a
+leader. So a node that refuses to vote for it sends it the entries that it lacks. That commits
 nothing. It loses nothing either: whatever may be committed is in the longer log, too (§5.4.1).
 
 The entries are taken between elections, by a follower or pre-candidate: never while votes are
@@ -47,8 +47,8 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     if raft.role == LEADER or theirs <= (log.last_term, log.last_index):
         return
     if _contradicts(raft, message):
-        # An honest board can send this: a leader has committed entries since, which it lacks. Some
-        # other board of a majority has them (§5.4.2).
+        # An honest node can send this: a leader has committed entries since, which it lacks. Some
+        # other node of a majority has them (§5.4.2).
         return
     if log.term_at(message.prev_index) == message.prev_term:
         take_over(raft, message.prev_index, message.entries)
@@ -57,7 +57,7 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     agreed_term = log.term_at(agreed)
     if agreed_term is not None:  # else it is in our snapshot
         answer = raft.outbox.add(ACK, message.src, raft.term)
-        # It names no AppendEntries. Should that board lead later, this must not count as an ack.
+        # It names no AppendEntries. Should that node lead later, this must not count as an ack.
         answer.heard_epoch = answer.heard_seq = answer.flags = answer.overheard = 0
         answer.index = agreed
         answer.entry_term = agreed_term

@@ -1,4 +1,4 @@
-"""The database that the boards share: places, each with a value.
+"""The database that the nodes share: places, each with a value.
 
 A place has a number (0..65535) or a name. Its value is a text, or an integer of 32 bits signed.
 
@@ -170,7 +170,7 @@ def parse(command: bytes) -> tuple | None:
 
 class Database:
     """`values`: {place: value}. At first, the places 0 to 4 hold 0. A snapshot has at most
-    `bytes_max` bytes (up to 65535), which must be the same on all boards: they have to refuse the
+    `bytes_max` bytes (up to 65535), which must be the same on all nodes: they have to refuse the
     same commands.
 
     `changed(place, value)`, if set, is called for each place that changes; the value is None if the
@@ -280,5 +280,5 @@ class Database:
                     self.changed(place, self.values.get(place))
 
     def digest(self) -> int:
-        """30 bits over the whole state: equal boards have equal ones."""
+        """30 bits over the whole state: equal nodes have equal ones."""
         return self._digest

@@ -9,9 +9,9 @@ each majority of the new ones. A leader begins a change only after it has commit
 own term (Ongaro 2015). Else two leaders could each change the same old configuration, to new ones
 without a common member.
 
-A board whose flash was erased has forgotten its votes. It joins as a new member, with the same id
+A node whose flash was erased has forgotten its votes. It joins as a new member, with the same id
 and the next incarnation. So the configuration keeps the highest incarnation that each id ever had,
-also of removed boards, and the chip that it was given to: a second board with that id is noticed.
+also of removed nodes, and the chip that it was given to: a second node with that id is noticed.
 """
 
 from struct import pack_into, unpack_from
@@ -145,7 +145,7 @@ def find_newest(raft: "State", index: int) -> tuple[int, Configuration]:
 
 
 def may_stand(raft: "Raft") -> bool:
-    """True if this board is a voter, or was one until a removal that is not committed yet: it may
+    """True if this node is a voter, or was one until a removal that is not committed yet: it may
     hold entries that the others lack (thesis 4.2.2). False if terms or indexes are used up."""
     if raft.term + 1 >= COUNTER_LIMIT or raft.log.is_at_end():
         return False
@@ -164,7 +164,7 @@ def count(raft: "Raft", identities: list[int]) -> int:
 
 
 def is_settled(raft: "Raft") -> bool:
-    """True if the configuration is committed, and so is an entry of this term. On a board that
+    """True if the configuration is committed, and so is an entry of this term. On a node that
     still catches up, the newest committed configuration may be an old one."""
     index = raft.commit_index
     return index >= raft.configuration_index and raft.log.term_at(index) == raft.term
@@ -184,14 +184,14 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     """
     assert raft.role == LEADER
     if not NOBODY < member < FIRST_PC:
-        raise ValueError("boards have the ids 1 to %d, not %d" % (FIRST_PC - 1, member))
+        raise ValueError("nodes have the ids 1 to %d, not %d" % (FIRST_PC - 1, member))
     if incarnation > _INCARNATION_MAX:
-        raise ValueError("board %d was let in too often: give it another id" % member)
+        raise ValueError("node %d was let in too often: give it another id" % member)
     if not may_change(raft):
         raise NotNow()
     new = raft.configuration.changed(member, incarnation, role, chip)
     if len(new.members) > MEMBERS_MAX:
-        raise ValueError("a cluster has at most %d ids, those of removed boards too" % MEMBERS_MAX)
+        raise ValueError("a cluster has at most %d ids, those of removed nodes too" % MEMBERS_MAX)
     added = [v for v in new.voters if v not in raft.configuration.voters]
     removed = [v for v in raft.configuration.voters if v not in new.voters]
     if len(added) + len(removed) > 1:

@@ -1,7 +1,7 @@
-"""Linearizable reads (§8; thesis 6.4): a board reads a state that is no older than the question.
+"""Linearizable reads (§8; thesis 6.4): a node reads a state that is no older than the question.
 
 The leader notes an index. Then it sends an AppendEntries, and waits for a majority's acks: they
-show that it still leads. A board that has applied so far may answer the read. A follower asks the
+show that it still leads. A node that has applied so far may answer the read. A follower asks the
 leader for such an index.
 
 The index is the highest that the leader has sent to anybody, not its commit index: a follower may
@@ -34,12 +34,12 @@ class _Read:
         deadline_ms: int,
         key: object = None,
     ) -> None:
-        self.asker = asker  # (src, incarnation, epoch, request) of a board, None: this one asks
+        self.asker = asker  # (src, incarnation, epoch, request) of a node, None: this one asks
         self.level = level
         self.done = done
         self.deadline_ms = deadline_ms
         self.key = key
-        self.index: int | None = None  # a board that has applied so far may answer, once known
+        self.index: int | None = None  # a node that has applied so far may answer, once known
         self.term = 0  # in which a leader has noted an index for it
         # At the leader: that index, and the AppendEntries after which a majority must answer.
         self.noted_index = self.after_seq = 0
@@ -49,7 +49,7 @@ class _Read:
 
 
 class Reads:
-    """The reads that one board has under way, CAPACITY at most."""
+    """The reads that one node has under way, CAPACITY at most."""
 
     def __init__(self, raft: "Raft") -> None:
         self.raft = raft

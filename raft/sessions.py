@@ -55,14 +55,14 @@ _RECORD = const(20)  # without the outcomes
 
 
 def client_name(src: int, incarnation: int, epoch: int) -> bytes:
-    """7 bytes that name a client: a board or PC, since its last start."""
+    """7 bytes that name a client: a node or PC, since its last start."""
     name = bytearray(CLIENT_SIZE)
     pack_into("<BHI", name, 0, src, incarnation, epoch)
     return bytes(name)
 
 
 def shared_entry(numbers: tuple[int, ...]) -> bytes:
-    """The data of an entry that replaces the five numbers that all boards share."""
+    """The data of an entry that replaces the five numbers that all nodes share."""
     return pack("<5I", *numbers)
 
 

@@ -23,8 +23,8 @@ def report(result: dict) -> NoReturn:
 @group.command()
 def sim(
     seed: Annotated[int, typer.Option(help="The same number gives exactly the same run.")] = 1,
-    boards: Annotated[
-        int, typer.Option(min=0, max=20, help="The number of boards; 0: the seed chooses.")
+    nodes: Annotated[
+        int, typer.Option(min=0, max=20, help="The number of nodes; 0: the seed chooses.")
     ] = 0,
     seconds: Annotated[float, typer.Option(min=0.1, help="Simulated seconds with faults.")] = 30,
     record: Annotated[str, typer.Option(help="Record the run to this new file.")] = "",
@@ -40,7 +40,7 @@ def sim(
     from rigs import app_runs
 
     try:
-        report(app_runs.run(seed, boards, seconds, record, only))
+        report(app_runs.run(seed, nodes, seconds, record, only))
     except ValueError as error:
         fail(str(error))
 
@@ -48,8 +48,8 @@ def sim(
 @group.command()
 def fuzz(
     runs: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 200,
-    boards: Annotated[
-        int, typer.Option(min=0, max=20, help="The number of boards; 0: 3, 5 or 7.")
+    nodes: Annotated[
+        int, typer.Option(min=0, max=20, help="The number of nodes; 0: 3, 5 or 7.")
     ] = 0,
     seconds: Annotated[
         float, typer.Option(min=1, help="Simulated seconds with faults in each run.")
@@ -67,13 +67,13 @@ def fuzz(
 
     seed = seed or int(time.time())
     progress("the first seed is %d" % seed)
-    report(app_runs.fuzz(runs, boards, seconds, seed))
+    report(app_runs.fuzz(runs, nodes, seconds, seed))
 
 
 @group.command()
 def shrink(
     seed: Annotated[int, typer.Argument(help="The seed of a run that failed in 'fuzz'.")],
-    boards: Annotated[int, typer.Option(min=0, max=20, help="As in that run.")] = 0,
+    nodes: Annotated[int, typer.Option(min=0, max=20, help="As in that run.")] = 0,
     seconds: Annotated[float, typer.Option(min=1, help="As in that run.")] = 30,
     limit: Annotated[float, typer.Option(min=1, help="Stop trying after this many seconds.")] = 600,
 ):
@@ -81,7 +81,7 @@ def shrink(
     from rigs import shrink as shrinker
 
     try:
-        say(shrinker.shrink(seed, boards, seconds, limit, progress))
+        say(shrinker.shrink(seed, nodes, seconds, limit, progress))
     except shrinker.NotShrunk as error:
         fail(str(error))
 
@@ -91,7 +91,7 @@ def explore(
     states: Annotated[int, typer.Option(min=1, help="Stop after this many states.")] = 1_500_000,
     seconds: Annotated[float, typer.Option(min=1, help="Stop after this many seconds.")] = 600,
 ):
-    """Try every state that three boards can reach, up to a limit.
+    """Try every state that three nodes can reach, up to a limit.
 
     The last line is a JSON object.
     """
@@ -168,7 +168,7 @@ def soak(
     seed: Annotated[
         int, typer.Option(min=-1, help="The same number gives the same faults; -1: new ones.")
     ] = -1,
-    boards: Annotated[int, typer.Option(min=1, max=20, help="The number of boards.")] = 5,
+    nodes: Annotated[int, typer.Option(min=1, max=20, help="The number of nodes.")] = 5,
     calm: Annotated[
         bool, typer.Option("--calm", help="Without faults: then the leader must not change.")
     ] = False,
@@ -179,7 +179,7 @@ def soak(
     """
     from rigs.virtual import soak as soak_module
 
-    report(soak_module.run(minutes, None if seed < 0 else seed, progress, boards, calm))
+    report(soak_module.run(minutes, None if seed < 0 else seed, progress, nodes, calm))
 
 
 @group.command()
@@ -190,7 +190,7 @@ def home(
     ] = 0,
     seed: Annotated[int, typer.Option(help="It decides how these fail.")] = 1,
 ):
-    """Test virtual boards with a real MQTT broker, while the board that uses it loses power.
+    """Test virtual boards with a real MQTT broker, while the node that uses it loses power.
 
     This needs the program mosquitto. It prints a line for each fault. The last
     line is a JSON object.
@@ -207,7 +207,7 @@ def assistant(
         float, typer.Option(min=0, help="Leave it running for this many seconds, to look at it.")
     ] = 0,
 ):
-    """Test virtual boards with a real Home Assistant, while boards lose power.
+    """Test virtual boards with a real Home Assistant, while nodes lose power.
 
     This needs the program mosquitto, and the package homeassistant in its own
     environment. The last line is a JSON object.

@@ -19,7 +19,7 @@ from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.boards.program import pack
 from raftnow.tools.demo.home import home
-from raftnow.tools.demo.world import AppWorld, LiveBoard
+from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim import campaign, endurance
 from raftnow.tools.sim.faults import LIVENESS_MS, Faults, demand, settle
 from raftnow.tools.sim.memory_broker import Broker, Router
@@ -121,7 +121,7 @@ class _Broker(Broker):
         super().hear(stream, kind, body)
 
 
-class _Node(LiveBoard):
+class _Node(LiveNode):
     """A node with a router in memory. It tells its world which timers expire."""
 
     world: "FuzzedWorld"
@@ -202,7 +202,7 @@ class FuzzedWorld(AppWorld):
         failed_gateway: A node whose gateway has caught an unexpected exception, or 0.
     """
 
-    boards: dict[int, _Node]
+    nodes: dict[int, _Node]
 
     def __init__(self, seed: int, **options):
         self.expired: set[str] = set()
@@ -216,7 +216,7 @@ class FuzzedWorld(AppWorld):
         super().__init__(self._on_console, seed, **options)
         self._tick()
 
-    def board_class(self, number: int) -> type[_Node]:
+    def node_class(self, number: int) -> type[_Node]:
         return _Node
 
     def note(self, timer: str, has_expired: object = True) -> None:
@@ -244,12 +244,12 @@ class FuzzedWorld(AppWorld):
             self._demand_app("good")
             self._push_app(app)
             self.run(2 * _PAUSE_MS)
-        for me in self.boards:
+        for me in self.nodes:
             self.age(me, LIVENESS_MS)
             self.reset(me)
         self._demand_app("good")
         self._demand_gateway()
-        self._push_app("raises_on_one" if len(self.boards) > 1 else "good")
+        self._push_app("raises_on_one" if len(self.nodes) > 1 else "good")
         outages = [*_OUTAGES_MS.items(), (plan_of(self.seed)[1], _LONG_OUTAGE_MS)]
         self._draws.shuffle(outages)
         seconds = sum(_PAUSE_MS + ms for _, ms in outages) / 1000
@@ -293,15 +293,15 @@ class FuzzedWorld(AppWorld):
         elif connection is not None and outage == "no_broker":
             self.broker.disconnect(0x8B)  # the server is shutting down
         elif outage == "isolated":
-            named = [me for me, node in self.boards.items() if node.is_gateway()]
-            self.partition([named, [me for me in self.boards if me not in named]])
+            named = [me for me, node in self.nodes.items() if node.is_gateway()]
+            self.partition([named, [me for me in self.nodes if me not in named]])
 
     def _tick(self, _=None) -> None:
         """What the broker's other clients do each second."""
         self.at(self.now_us + 1000 * _TICK_MS, self._tick, None)
         if self.failed_gateway:
             facts = "the gateway of node %d has raised an exception" % self.failed_gateway
-            raise self.violation("no board fails", facts)
+            raise self.violation("no node fails", facts)
         broker = self.broker
         given_up = tuple(OUTCOME_TEXTS[code] for code in entities._AGAIN)
         for topic, text in broker.said:
@@ -315,9 +315,9 @@ class FuzzedWorld(AppWorld):
 
     def _demand_app(self, name: str) -> None:
         """Push an app; every node has to start it."""
-        demand(self, lambda: len(self.alive()) == len(self.boards), "every node is up")
+        demand(self, lambda: len(self.alive()) == len(self.nodes), "every node is up")
         self._push_app(name)
-        started = dict.fromkeys(self.boards, "started " + name)
+        started = dict.fromkeys(self.nodes, "started " + name)
         demand(self, lambda: self._said == started, "the app %r runs on every node" % name)
 
     def _demand_gateway(self) -> None:
@@ -337,22 +337,22 @@ def plan_of(seed: int) -> tuple[int, str]:
 
 def run(
     seed: int,
-    boards: int = 0,
+    nodes: int = 0,
     seconds: float = campaign.FAULTS_S,
     record: str | None = None,
     only: str = "",
 ) -> dict:
     """As tools.sim.campaign.run, but one seed in EVERY has apps and the gateway."""
     if seed % EVERY != FIRST_SEED or only or seconds < campaign.FAULTS_S:
-        return campaign.run(seed, boards, seconds, record, only)
-    boards = boards or plan_of(seed)[0]
-    world, faults = campaign.prepare(seed, boards, seconds, new_world=FuzzedWorld)
+        return campaign.run(seed, nodes, seconds, record, only)
+    nodes = nodes or plan_of(seed)[0]
+    world, faults = campaign.prepare(seed, nodes, seconds, new_world=FuzzedWorld)
     assert isinstance(world, FuzzedWorld)
     world.disturb_for(seconds)
     with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
         return campaign.play_run(world, faults, world, seconds, record)
 
 
-def fuzz(runs: int, boards: int, seconds: float, first_seed: int) -> dict:
+def fuzz(runs: int, nodes: int, seconds: float, first_seed: int) -> dict:
     """As tools.sim.campaign.fuzz, with these runs and their timers."""
-    return campaign.fuzz(runs, boards, seconds, first_seed, run, endurance.TIMERS + TIMERS)
+    return campaign.fuzz(runs, nodes, seconds, first_seed, run, endurance.TIMERS + TIMERS)

@@ -1,7 +1,7 @@
 """Cuts the power at every operation of the journal's flash, and in the middle of it.
 
-A run records everything that a board writes to its journal. For each flash operation, `judge_run`
-makes the flash that a power cut before or during it would have left. A board must be able to
+A run records everything that a node writes to its journal. For each flash operation, `judge_run`
+makes the flash that a power cut before or during it would have left. A node must be able to
 restart on that, without losing anything that was synced. It then goes on, up to a next power cut.
 At the end of the run, the flash is damaged as no power cut can do it: the journal must notice that.
 """
@@ -23,8 +23,8 @@ from raftnow.tools.sim.workers import workers
 # The recorded events: (kind, number, bytes).
 _PROGRAM = 1
 _ERASE = 2
-_STATE = 3  # a new state: after a power cut, the board may find it or an earlier one
-_SYNCED = 4  # the newest state is synced: from now on, the board must find it
+_STATE = 3  # a new state: after a power cut, the node may find it or an earlier one
+_SYNCED = 4  # the newest state is synced: from now on, the node must find it
 _JUDGED = 5  # the power is cut only after this event: before it, the flash is filled
 NO_SNAPSHOT = Snapshot(0, 0, b"")
 _DAMAGES = 6  # at the end of a run, the flash is damaged in so many ways, one at a time
@@ -32,7 +32,7 @@ _AGAIN = "make powercuts SEED=%d SEEDS=1"
 
 
 class DataLost(Exception):
-    """A board restarted without what it had synced, or could not restart."""
+    """A node restarted without what it had synced, or could not restart."""
 
 
 class Ring:
@@ -93,7 +93,7 @@ def text_of(found):
 
 
 class JournalUser:
-    """Uses a journal as a board's driver does, in random order. Calls `tell(kind, text)` for each
+    """Uses a journal as a node's driver does, in random order. Calls `tell(kind, text)` for each
     new state.
 
     What it finds on `medium` must be one of `states`. Raises DataLost.
@@ -206,7 +206,7 @@ class JournalUser:
 
 
 def use_journal(medium, rng, tell, states, actions):
-    """Switch a board on, and let it do so many `actions`. It restarts now and then, and when its
+    """Switch a node on, and let it do so many `actions`. It restarts now and then, and when its
     flash fails."""
     while actions > 0:
         member = JournalUser(medium, rng, tell, states)
@@ -240,7 +240,7 @@ class EventRecorder:
 
 
 def follow(states, kind, text):
-    """Update `states`, the states that a board may find after a power cut."""
+    """Update `states`, the states that a node may find after a power cut."""
     if kind == _STATE:
         states.append(text)
     elif kind == _SYNCED:
@@ -248,7 +248,7 @@ def follow(states, kind, text):
 
 
 def record_run(make, seed):
-    """Let a board use its journal, as `seed` says. Returns (bad sectors, events)."""
+    """Let a node use its journal, as `seed` says. Returns (bad sectors, events)."""
     rng = Rng(seed)
     bad = set([s for s in range(make.sectors) if rng.one_in(40)][:2])
     recorder = EventRecorder()
@@ -297,9 +297,9 @@ class Judge:
             do(self._image, operation)
 
     def end(self):
-        """After the run: the journal must notice damage, and a new board must be able to start on
+        """After the run: the journal must notice damage, and a new node must be able to start on
         this flash. Raises DataLost."""
-        # If the journal had only one sector, it may look empty: the board's mark in NVS shows that
+        # If the journal had only one sector, it may look empty: the node's mark in NVS shows that
         # it is not new.
         good = (self._states[-1], text_of(Recovered()))
         for _ in range(_DAMAGES):
@@ -315,10 +315,10 @@ class Judge:
                 journal.reset(3, 9, 77)
                 journal = Journal(medium.open())
                 if journal.recover().identity != (3, 9, 77):
-                    raise DataLost("%s, and then no new board can start on this flash" % what)
+                    raise DataLost("%s, and then no new node can start on this flash" % what)
 
     def _restart(self, states, weak, again):
-        """Switch on a board with the flash `_trial`, let it go on, and cut its power `again` more
+        """Switch on a node with the flash `_trial`, let it go on, and cut its power `again` more
         times."""
         self.cuts += 1
         rng = self._rng
@@ -369,7 +369,7 @@ def judge_run(make, seed):
 
 def run(seeds, first=1, tell=print):
     """Judge `seeds` runs, from seed `first` on, on all cores of this PC. Returns a dict for JSON.
-    Under `ring`, `lost` counts the boards that lost something that was synced; `false` counts
+    Under `ring`, `lost` counts the nodes that lost something that was synced; `false` counts
     journals that reported damage after a mere power cut."""
     began = time.monotonic()
     counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}

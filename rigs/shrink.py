@@ -54,7 +54,7 @@ class _Failure:
         """(Violation or None, the actions before it)"""
         runner, done = ScenarioRunner(), []
         try:
-            run_line(runner, boards_line(options))
+            run_line(runner, nodes_line(options))
         except CommandError:
             return None, done  # a setting is missing that another one needs
 
@@ -79,7 +79,7 @@ class _Failure:
         moral = "Moral: (say it) %s: %s" % (violation.property, violation.facts)
         lines = ["# Seed %d: %s" % (seed, violation.property), "#"]
         lines += textwrap.wrap(moral, _WIDTH, initial_indent="# ", subsequent_indent="#   ")
-        lines += ["# Source: simulator, seed %d." % seed, "", boards_line(self.options)]
+        lines += ["# Source: simulator, seed %d." % seed, "", nodes_line(self.options)]
         now_us = 0
         for at_us, line in self.actions:
             if at_us > now_us:
@@ -93,17 +93,17 @@ class _Failure:
         return "\n".join([*lines, "check", "----"]) + "\n"
 
 
-def boards_line(options):
+def nodes_line(options):
     """The first line of a scenario, for a World with these options."""
     options = dict(options)
-    words = ["boards", "%d" % options.pop("boards")]
+    words = ["nodes", "%d" % options.pop("nodes")]
     if not options.pop("joined", True):
         words.append("blank")
     settings = options.pop("settings", {})
     return " ".join(words + ["%s=%s" % pair for pair in (*options.items(), *settings.items())])
 
 
-def shrink(seed, boards=0, seconds: float = campaign.FAULTS_S, limit_s: float = LIMIT_S, say=None):
+def shrink(seed, nodes=0, seconds: float = campaign.FAULTS_S, limit_s: float = LIMIT_S, say=None):
     """The text of a short scenario that breaks the same property as the run of `seed`.
 
     `limit_s`: stop trying after this time. Raises NotShrunk if the run breaks no property, or does
@@ -111,7 +111,7 @@ def shrink(seed, boards=0, seconds: float = campaign.FAULTS_S, limit_s: float = 
     """
     say = say or (lambda text: None)
     until_s = time.monotonic() + limit_s
-    scenario = _told(seed, boards, seconds)
+    scenario = _told(seed, nodes, seconds)
     say("%d actions: %s" % (len(scenario.actions), scenario.violation))
     if not scenario.breaks():
         raise NotShrunk("seed %d breaks a property, but not if it is played as a scenario" % seed)
@@ -123,10 +123,10 @@ def shrink(seed, boards=0, seconds: float = campaign.FAULTS_S, limit_s: float = 
     return scenario.text(seed)
 
 
-def _told(seed, boards, seconds):
+def _told(seed, nodes, seconds):
     actions = []
-    world, _ = campaign.prepare(seed, boards, seconds, transcript=actions)
-    options = {"seed": seed, "boot_spread_ms": BOOT_SPREAD_MS, **campaign.drawn(seed, boards)}
+    world, _ = campaign.prepare(seed, nodes, seconds, transcript=actions)
+    options = {"seed": seed, "boot_spread_ms": BOOT_SPREAD_MS, **campaign.drawn(seed, nodes)}
     violation = campaign.broken_in(world, lambda: world.run_until(seconds * 1000))
     if violation is not None:
         return _Failure(options, actions, False, violation)
@@ -135,7 +135,7 @@ def _told(seed, boards, seconds):
         violation = violation or campaign.broken_in(world, partial(rest, world))
     if violation is not None:
         return _Failure(options, told, True, violation)
-    if campaign.endurance_seconds(seed, seconds) and not campaign.run(seed, boards, seconds)["ok"]:
+    if campaign.endurance_seconds(seed, seconds) and not campaign.run(seed, nodes, seconds)["ok"]:
         text = "seed %d fails in its endurance phase, which is no scenario: use 'make sim'"
         raise NotShrunk(text % seed)
     raise NotShrunk("seed %d breaks nothing: choose a seed that fails in 'make fuzz'" % seed)

@@ -66,7 +66,7 @@ async def block_with_helper():
             pass
 """
 TASKS = sorted("sleep event write outer inner gather gathered slow stubborn trigger main".split())
-_BLOCKED = "blocked this board for a second and was stopped: use await asyncio.sleep"
+_BLOCKED = "blocked this node for a second and was stopped: use await asyncio.sleep"
 # {name: (the statement that ends the app, what the node reports)}
 ENDINGS = {
     "raises": ("raise ValueError('dark')", "app.py line 32: ValueError: dark"),

@@ -94,14 +94,14 @@ class DemoCluster(Demo):
             nodes, seed=1, file=Path(self._folder.name, "cluster.toml"), settings=settings
         )
         self.name, self.key, self.port = self.cluster.title, self.cluster.key, self.cluster.port
-        self.boards = self.world.boards
+        self.nodes = self.world.nodes
         self.network = self._collector._udp = Network(self._udp, self.world)
         self.lock = threading.RLock()  # hold it to touch the world while the thread runs
         self._threaded = threaded
         self._virtual_s = itertools.count(0, TURN_S)
         self._patch = pytest.MonkeyPatch()
         for node, timeouts in enumerate(sorted(random_ranges(nodes, 1)), 1):
-            self.boards[node].random_range = timeouts
+            self.nodes[node].random_range = timeouts
 
     def __enter__(self) -> "DemoCluster":
         assert self.world.run_until_true(self.world.leader, 5000) == 1

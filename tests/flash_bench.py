@@ -228,7 +228,12 @@ def main():
     serial._ATTEMPTS = (False, False, False)
     left = int(os.environ[KILL])
     if left:
-        die_within(left, (chip.Chip, "_write"), (serial.Board, "run"), (serial.Board, "_compare"))
+        die_within(
+            left,
+            (chip.Chip, "_write"),
+            (serial.SerialBoard, "run"),
+            (serial.SerialBoard, "_compare"),
+        )
     cli.main()
 
 

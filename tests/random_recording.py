@@ -27,13 +27,13 @@ from tests.random_frames import RandomFrames
 
 CLUSTER = "test"
 KEY = bytes(range(32))
-BOARDS = 5
+NODES = 5
 
 
 class RandomRecording:
     """`items(n)`: the next `n` items, each a `HeardFrame` or a `Note`.
 
-    Boards elect and commit, reboot, fall silent; the radio loses and damages; among it come frames
+    Nodes elect and commit, reboot, fall silent; the radio loses and damages; among it come frames
     of any kind with anything in them, polls of our own, and notes.
     """
 
@@ -41,7 +41,7 @@ class RandomRecording:
         self._rng = Rng(seed)
         self._frames = RandomFrames(self._rng, cluster_hash(CLUSTER), KEY)
         keys = KeyRing(KEY)
-        self._codecs = {n: Codec(cluster_hash(CLUSTER), keys, n, 1, 1) for n in range(BOARDS + 1)}
+        self._codecs = {n: Codec(cluster_hash(CLUSTER), keys, n, 1, 1) for n in range(NODES + 1)}
         self._term = 1
         self._leader = 1
         self._log = [(1, NOOP, b"")]
@@ -66,14 +66,14 @@ class RandomRecording:
             frame = self._frames.some(type=POLL, src=0xE0)
             return HeardFrame.by(self._codecs[0], self.now_ms, frame, ours=True)
         if how == 3:
-            codec = self._codecs[BOARDS]
+            codec = self._codecs[NODES]
             codec.seq += 1
-            place = {"src": BOARDS, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
+            place = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
             place |= {"term": self._term, "commit_index": 1, "applied_index": 1}
             return self._heard(self._frames.some(**place))
-        return self._of_board(1 + rng.below(BOARDS))
+        return self._of_node(1 + rng.below(NODES))
 
-    def _of_board(self, node):
+    def _of_node(self, node):
         rng = self._rng
         codec = self._codecs[node]
         if rng.one_in(10):

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftnow.firmware.cluster import Cluster
-from tests.portable.test_cluster import Boards
+from tests.portable.test_cluster import Nodes
 from tests.portable.test_cluster_arguments import (
     ODD_VALUES,
     PUBLIC_NAMES,
@@ -49,21 +49,21 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
     valid = VALID_ARGUMENTS.get(name, ())
     parameters = inspect.signature(getattr(Cluster, name)).parameters
     assert len(valid) == len(parameters) - 1, "add the method to VALID_ARGUMENTS"
-    boards = Boards()
+    nodes = Nodes()
 
     # A valid value beside an odd one, or else the check of the first would hide all the others.
     @settings(max_examples=60, deadline=None, database=None)
     @given(st.sampled_from([1, 2, 3]), st.tuples(*[st.just(one) | ANYTHING for one in valid]))
     def check(me, arguments):
-        finish(boards, use(boards[me], name, arguments))
+        finish(nodes, use(nodes[me], name, arguments))
 
     check()
-    assert finish(boards, boards[1].add("changes", 1))
-    boards.isolate(boards.leader())  # with the change above, every kind of callback is called
-    boards.run(2000)
-    boards.isolate()
-    boards.run(1500)
-    check_still_commits(boards)
+    assert finish(nodes, nodes[1].add("changes", 1))
+    nodes.isolate(nodes.leader())  # with the change above, every kind of callback is called
+    nodes.run(2000)
+    nodes.isolate()
+    nodes.run(1500)
+    check_still_commits(nodes)
 
 
 @pytest.mark.parametrize("name", sorted(set(PUBLIC_NAMES) - set(METHODS)))

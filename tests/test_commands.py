@@ -122,14 +122,14 @@ def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypa
         return "".join(capsys.readouterr())
 
     monkeypatch.setattr(commands, "is_running", lambda path: False)
-    (tmp_path / "story.txt").write_text("# %s\nboards 3\n----\nok\n" % ESCAPE)
+    (tmp_path / "story.txt").write_text("# %s\nnodes 3\n----\nok\n" % ESCAPE)
     (tmp_path / "wrong.txt").write_text("%s 3\n" % ESCAPE)
     (tmp_path / "backup.json").write_text(json.dumps({"values": {ESCAPE: 1}}))
     note = pack(Note(1, None, ESCAPE))
     Writer("one.raftlog", [header(1, 1), note]).close()
     known = (tmp_path / "cluster.toml").read_text()
     (tmp_path / "other.toml").write_text("%s = 1\n%s" % (json.dumps(ESCAPE), known))
-    monkeypatch.setattr(programs, "lines", lambda found: ["board 1  " + ESCAPE])
+    monkeypatch.setattr(programs, "lines", lambda found: ["node 1  " + ESCAPE])
     for words in (
         "play story.txt",
         "play wrong.txt",
@@ -230,13 +230,13 @@ def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
         assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in told
 
 
-def test_without_a_board_there_is_no_empty_table(monkeypatch):
+def test_without_a_node_there_is_no_empty_table(monkeypatch):
     monkeypatch.setattr(database, "ANSWER_S", 0.4)
     with DemoCluster(nodes=1) as one:
         one.kill(1)
         one.sleep(1)
         code, told = raftnow("get", "--cluster", str(one.cluster.path))
-    assert code == 1 and "no board answers" in told
+    assert code == 1 and "no node answers" in told
 
 
 @pytest.mark.parametrize("is_there", [True, False])

@@ -104,9 +104,9 @@ def test_a_write_calls_the_functions_that_the_document_lists():
     text = (ROOT / "docs" / "protocol.md").read_text()
     steps = re.findall(r"`([\w.]+)`", text.split("## The way of one write")[1].split("\n## ")[0])
     assert len(steps) > 8
-    world = World(1, boards=3)
+    world = World(1, nodes=3)
     assert world.run_until_true(world.leader, 5000)
-    follower = next(me for me in world.boards if me != world.leader())
+    follower = next(me for me in world.nodes if me != world.leader())
     write(world, follower, 0, 1)  # this opens its session
     world.run(500)
     called = []

@@ -320,7 +320,7 @@ def test_a_state_machine_survives_every_command_and_image(machine, data):
         before = one.snapshot()
         code = one.apply(command)
         assert code in OUTCOME_TEXTS and (code == COMMITTED or one.snapshot() == before)
-    machine().restore(one.snapshot())  # whatever was applied, a board can start again
+    machine().restore(one.snapshot())  # whatever was applied, a node can start again
     image = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()
     try:
@@ -340,12 +340,12 @@ def test_a_configuration_is_decoded_or_refused(data):
     assert found.encode() == data
 
 
-# A board, and a PC.
+# A node, and a PC.
 
 
 @given(st.lists(some_frame(src=st.integers(0, 4), dst=st.sampled_from((1, 255))), max_size=30))
 @settings(max_examples=60, deadline=None)
-def test_a_board_survives_every_signed_frame(heard):
+def test_a_node_survives_every_signed_frame(heard):
     testbed = Testbed()
     testbed.boot(1)
     testbed.run(100)
@@ -368,7 +368,7 @@ def growth(turn, times):
 
 
 @pytest.mark.slow
-def test_a_boards_memory_does_not_grow_with_what_it_hears():
+def test_a_nodes_memory_does_not_grow_with_what_it_hears():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
     testbed.boot(1)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), KEY)

@@ -1,4 +1,4 @@
-"""What a board has counted since its start: its frames, and the wear of its flash.
+"""What a node has counted since its start: its frames, and the wear of its flash.
 
 A PC polls for one of the two. The answer is a u32 for each number, in the order of these names.
 """
@@ -7,9 +7,9 @@ from struct import pack_into, unpack_from
 
 from raftnow.raft.wire import DROP_REASONS
 
-# Authentic frames that the board ignored. "late": proposals that it left unread, as frames came
+# Authentic frames that the node ignored. "late": proposals that it left unread, as frames came
 # faster than it could read them.
-REFUSED = ("replay", "unverified", "own", "no board", "contradiction", "late")
+REFUSED = ("replay", "unverified", "own", "no node", "contradiction", "late")
 # What firmware.radio.espnow.Radio.counts() returns, in this order.
 RADIO = (
     "heard",  # frames taken from the receive buffer
@@ -27,7 +27,7 @@ WEAR = (
     "dirty",  # of them, to be erased in a quiet moment
     "bad",  # of them, cannot be erased or read
     "erases",
-    "lifetime erases",  # since the flash was new, as far as the board knows
+    "lifetime erases",  # since the flash was new, as far as the node knows
     "forced",  # erases that a write had to wait for
     "records",
     "bytes",
@@ -86,5 +86,5 @@ def decode_wear(data):
 def _unpack(data, names):
     """Newer firmware may send more numbers: they are ignored."""
     if len(data) < 4 * len(names):
-        raise ValueError("not the counts of a board: %d bytes" % len(data))
+        raise ValueError("not the counts of a node: %d bytes" % len(data))
     return {name: unpack_from("<I", data, 4 * i)[0] for i, name in enumerate(names)}

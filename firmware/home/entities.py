@@ -4,11 +4,11 @@ cluster's name:
     raftnow/ROOM/online             "online", or "offline": then the others may be old
     raftnow/ROOM/database/lamp      the value of the place "lamp"
     raftnow/ROOM/database/lamp/set  send a new value here
-    raftnow/ROOM/board/3            the state of board 3, as JSON
-    raftnow/ROOM/leader             the board that leads, or "none"
+    raftnow/ROOM/node/3             the state of node 3, as JSON
+    raftnow/ROOM/leader             the node that leads, or "none"
     raftnow/ROOM/result             the outcome of the last change
 
-The broker keeps a change until it is committed: if this board dies before, the next one gets it.
+The broker keeps a change until it is committed: if this node dies before, the next one gets it.
 Changes are made one at a time, in the order of their arrival.
 """
 
@@ -22,11 +22,11 @@ from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_place, set_command
 from raftnow.raft.message import const
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 
-_GONE_S = const(10)  # if no board serves by then, the broker says "offline", and forgets changes
+_GONE_S = const(10)  # if no node serves by then, the broker says "offline", and forgets changes
 _LATE_MS = const(10_000)  # a change that is not made by then is dropped: later, it would surprise
 _AGAIN_MS = const(100)
 _LOOK_MS = const(1000)
-_SILENT = const(3)  # a board that was not heard in this many looks is shown as away
+_SILENT = const(3)  # a node that was not heard in this many looks is shown as away
 _SAID_MAX = const(40)  # letters of a wanted value in "result"
 # One more than a broker may leave unacknowledged, so that the answer to a ping can be read.
 _QUEUE_MAX = WANTED_MAX + 1
@@ -63,7 +63,7 @@ class Home:
         self._stale = []  # [(key, component), or (node id, None)]: retained, and not true
         self._needs_resync = False
         self._resync_ms = 0  # no resync before this time
-        self._health = {}  # {board, 0: the leader: [frames heard, silent looks, text sent]}
+        self._health = {}  # {node, 0: the leader: [frames heard, silent looks, text sent]}
         self._look_ms = 0
         self._wanted = []  # changes that came: [(place, text or None if too long, number, time)]
         self._is_proposed = False  # the first of them
@@ -194,24 +194,24 @@ class Home:
         return "text" if isinstance(value, str) else "number"
 
     def _tell_health(self):
-        """Send who leads, and which boards were heard recently."""
+        """Send who leads, and which nodes were heard recently."""
         raft = self._replica.raft
         self._neighbours.listen()
-        boards = self._members()
+        nodes = self._members()
         self._tell_state(0, "leader", str(raft.leader or "none"))
-        for board in boards:
+        for node in nodes:
             if not self._client.has_room():
                 return  # the others have their turn at the next look
-            one = self._health.setdefault(board, [0, 0, None])
-            frames = self._neighbours.count(board)
-            one[1] = 0 if frames != one[0] or board == raft.me else one[1] + 1
+            one = self._health.setdefault(node, [0, 0, None])
+            frames = self._neighbours.count(node)
+            one[1] = 0 if frames != one[0] or node == raft.me else one[1] + 1
             one[0] = frames
             is_new = one[2] is None
             health = {"heard": one[1] < _SILENT}
             if health["heard"]:
-                health["role"] = "leader" if board == raft.leader else "follower"
-            state = "board/%d" % board
-            self._tell_state(board, state, json.dumps(health))
+                health["role"] = "leader" if node == raft.leader else "follower"
+            state = "node/%d" % node
+            self._tell_state(node, state, json.dumps(health))
             if is_new:
                 options = {
                     "value_template": "{{ 'ON' if value_json.heard else 'OFF' }}",
@@ -219,12 +219,12 @@ class Home:
                     "device_class": "connectivity",
                     "entity_category": "diagnostic",
                 }
-                title = "board %d" % board
-                self._describe("binary_sensor", "board_%d" % board, state, title, options)
-        for board in list(self._health):
-            if board and board not in boards and self._client.has_room():
-                del self._health[board]
-                self._forget_node(board)
+                title = "node %d" % node
+                self._describe("binary_sensor", "node_%d" % node, state, title, options)
+        for node in list(self._health):
+            if node and node not in nodes and self._client.has_room():
+                del self._health[node]
+                self._forget_node(node)
 
     def _members(self) -> set:
         """The ids of all voters and learners."""
@@ -232,8 +232,8 @@ class Home:
         return {who & 0xFF for who in configuration.voters + configuration.learners}
 
     def _forget_node(self, node: int) -> None:
-        self._client.publish("%sboard/%d" % (self._base, node), "")
-        self._forget("binary_sensor", "board_%d" % node)
+        self._client.publish("%snode/%d" % (self._base, node), "")
+        self._forget("binary_sensor", "node_%d" % node)
 
     def _tell_state(self, key, topic, text):
         one = self._health.setdefault(key, [0, 0, None])
@@ -297,7 +297,7 @@ class Home:
             return None
         if level(key) != name:
             return None
-        if part == "board" and isinstance(key, int) and 0 < key < codes.FIRST_PC:
+        if part == "node" and isinstance(key, int) and 0 < key < codes.FIRST_PC:
             return None if key in self._members() else (key, None)
         value = self._value(key)
         if part != "database" or value is not None and text == str(value):

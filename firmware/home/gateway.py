@@ -1,14 +1,14 @@
-"""One board at a time connects the cluster with the home's MQTT broker ("serves" it), so that Home
+"""One node at a time connects the cluster with the home's MQTT broker ("serves" it), so that Home
 Assistant needs no PC.
 
-The leader names that board in the numbers that all boards share (raft.sessions). It names another
-one if the board is silent, or cannot serve:
+The leader names that node in the numbers that all nodes share (raft.sessions). It names another
+one if the node is silent, or cannot serve:
 
-    leader                                 board 3
+    leader                                 node 3
     "3 serves", by an entry of the log --> joins the router's network, connects to the broker
                                        <-- ORDER_SERVES, each second: how that goes
 
-A board that joins a router's network hears no other boards for some seconds. So the leader does not
+A node that joins a router's network hears no other nodes for some seconds. So the leader does not
 name itself, unless it is alone, and a voter that the majority needs breaks off its search before
 the leader would step down. If the router is on another channel, the cluster moves there.
 
@@ -27,7 +27,7 @@ from raftnow.raft.database import check_place
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
 
-# What a board reports, each with another number.
+# What a node reports, each with another number.
 SERVES = const(0)  # for how many seconds, 48 days at most
 NO_ROUTER = const(1)  # MicroPython's status of the Wi-Fi
 FAR_CHANNEL = const(2)  # the router's channel
@@ -42,16 +42,16 @@ _APPOINTMENTS = const(1 << 22)  # then the numbers repeat: an appointment has 30
 _LOOK_MS = const(100)
 _TELL_MS = const(1000)
 _SERVED_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
-_SILENT_MS = const(1000)  # the board was not heard for this time: name another one
+_SILENT_MS = const(1000)  # the node was not heard for this time: name another one
 _MUTE_MS = const(4000)  # it is heard, and has not reported for this time: name another one
-_JOIN_MS = const(10_000)  # a board that was just named has this time for its first report
-_BROKER_MS = const(60_000)  # after this time without the broker, another board may reach it
-_CUT_OFF_MS = const(1500)  # after this time without a leader, another board may serve
+_JOIN_MS = const(10_000)  # a node that was just named has this time for its first report
+_BROKER_MS = const(60_000)  # after this time without the broker, another node may reach it
+_CUT_OFF_MS = const(1500)  # after this time without a leader, another node may serve
 _ROUTER_MS = const(5000)
 _MOVE_MS = const(10_000)
 _CONNECT_MS = const(3000)
-_PAUSES = const(5)  # pauses between boards that try in vain grow 5 times: 0, 1, 3, 7, 15, 31 s
-_AGAIN_MS = const(60_000)  # until a board tries again: by then, the others have tried
+_PAUSES = const(5)  # pauses between nodes that try in vain grow 5 times: 0, 1, 3, 7, 15, 31 s
+_AGAIN_MS = const(60_000)  # until a node tries again: by then, the others have tried
 
 
 class Settings:
@@ -98,7 +98,7 @@ class Settings:
 
 
 class Trouble(Exception):
-    """This board cannot serve. The arguments are a kind of report, and its other number."""
+    """This node cannot serve. The arguments are a kind of report, and its other number."""
 
 
 class Writer:
@@ -143,21 +143,21 @@ class Gateway:
         self._router = router
         self._writer = Writer(replica)
         self._due_ms = 0
-        # While this board is named.
+        # While this node is named.
         self._task = None  # the generator `_serve`
         self._again_ms = 0  # when it tries again
         self._since_ms = None  # when it began to serve
         self._word = None  # its report to the leader: kind, and the other number << 8
         self._tell_ms = 0  # when that is sent again
         self._led_ms = 0  # when there was last a leader
-        # While this board leads.
-        self._named = None  # id of the board that is named; None: we do not lead
+        # While this node leads.
+        self._named = None  # id of the node that is named; None: we do not lead
         self._named_ms = 0
-        self._there_ms = 0  # when that board was last heard
+        self._there_ms = 0  # when that node was last heard
         self._told_ms = 0  # when it last reported
         self._said = None  # its last report
-        self._last = TRIES  # the last report of any board
-        self._tries = 0  # how many boards were named in vain
+        self._last = TRIES  # the last report of any node
+        self._tries = 0  # how many nodes were named in vain
 
     def turn(self, now_ms):
         """Do what is due. Call this often; it never waits."""
@@ -189,7 +189,7 @@ class Gateway:
     # The leader.
 
     def _appoint(self, raft, now_ms):
-        """Leader: name a board if none serves."""
+        """Leader: name a node if none serves."""
         server = self._appointment() & 0xFF
         if self._named is None:  # we have just become the leader: believe that it serves
             self._named, self._said = server, SERVES
@@ -222,7 +222,7 @@ class Gateway:
             self._last = TRIES
 
     def _does_well(self, now_ms):
-        """True if the named board serves, or if another one would not do better."""
+        """True if the named node serves, or if another one would not do better."""
         if self._said is None:
             return now_ms - self._named_ms < _JOIN_MS
         if now_ms - self._there_ms >= _SILENT_MS or now_ms - self._told_ms >= _MUTE_MS:
@@ -232,7 +232,7 @@ class Gateway:
         return self._said & 0xFF == SERVES
 
     def hear(self, who, word):
-        """Leader: board `who` (id) reports `word`."""
+        """Leader: node `who` (id) reports `word`."""
         if who == self._named:
             self._said = self._last = word
             self._told_ms = self._replica.now_ms()
@@ -245,10 +245,10 @@ class Gateway:
             return b""
         return pack(_STATUS, self._named, self._channels.home, self._last)
 
-    # The board that is named.
+    # The node that is named.
 
     def is_named(self):
-        """True if this board is to serve, as far as it knows."""
+        """True if this node is to serve, as far as it knows."""
         raft = self._replica.raft
         is_led = self._replica.now_ms() - self._led_ms < _CUT_OFF_MS
         return is_led and self._appointment() & 0xFF == raft.me
@@ -292,9 +292,9 @@ class Gateway:
         self._task = None
 
     def _serve(self):
-        """Serve while this board is named. A generator that yields while it waits, as are those
+        """Serve while this node is named. A generator that yields while it waits, as are those
         below."""
-        # A board that was off may believe that it is still named.
+        # A node that was off may believe that it is still named.
         yield from self._catch_up()
         if not self.is_named():
             return
@@ -405,13 +405,13 @@ class Gateway:
         if not self._router.is_in():
             raise Trouble(NO_ROUTER, self._router.why_not())
         if self.is_named():
-            # Another board may be connected already: wait until we hear that it was named.
+            # Another node may be connected already: wait until we hear that it was named.
             yield from self._wait(lambda: not self.is_named(), _TELL_MS)
 
 
 def read_status(data):
-    """(named board, channel of the cluster, kind of its report, the report's other number) from
-    what `Gateway.told` returns; None if no board is named. Raises ValueError if `data` is
+    """(named node, channel of the cluster, kind of its report, the report's other number) from
+    what `Gateway.told` returns; None if no node is named. Raises ValueError if `data` is
     damaged."""
     if not data:
         return None

@@ -96,7 +96,7 @@ class Client:
         self._pinged_ms = now_ms
         self._heard_ms = now_ms
         self._needs_ping = False  # a packet was queued after the last ping
-        # The will is retained, and is sent late: another board may connect before.
+        # The will is retained, and is sent late: another node may connect before.
         flags = 0x24 | (0xC0 if user[0] else 0)
         body = _text("MQTT") + pack(">BBH", 5, flags, _KEEPS_S)
         body += pack(">BBIBIBH", 13, 0x11, gone_s, 0x27, _PACKET_MAX, 0x21, WANTED_MAX)
@@ -215,7 +215,7 @@ class Client:
         return kind, body
 
     def close(self):
-        """Close without a DISCONNECT, so that the broker keeps the session for another board."""
+        """Close without a DISCONNECT, so that the broker keeps the session for another node."""
         self._stream.close()
 
 

@@ -1,6 +1,6 @@
-"""The home's Wi-Fi, for the board that serves the broker. ESP-NOW uses the same radio, so the
-cluster has to be on the router's channel. While a board searches for the router, it hears no other
-boards for up to 2.4 s."""
+"""The home's Wi-Fi, for the node that serves the broker. ESP-NOW uses the same radio, so the
+cluster has to be on the router's channel. While a node searches for the router, it hears no other
+nodes for up to 2.4 s."""
 
 import network
 
@@ -19,7 +19,7 @@ class Router:
         self._wlan.connect(*self._wanted)
 
     def is_in(self):
-        """True while this board is in the router's network."""
+        """True while this node is in the router's network."""
         return self._wlan.isconnected()
 
     def why_not(self):
@@ -27,7 +27,7 @@ class Router:
         return self._wlan.status()
 
     def settle(self):
-        """After joining: hear the other boards again. Returns the router's channel."""
+        """After joining: hear the other nodes again. Returns the router's channel."""
         self._wlan.config(pm=network.WLAN.PM_NONE)
         self._radio.follow()
         return self._radio.channel
@@ -39,6 +39,6 @@ class Router:
 
     def connect(self, host, port):
         """A Stream to the broker."""
-        from raftnow.firmware.home.mqtt import Stream  # only the board that serves loads it
+        from raftnow.firmware.home.mqtt import Stream  # only the node that serves loads it
 
         return Stream(host, port)

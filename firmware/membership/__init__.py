@@ -1,1 +1,1 @@
-"""Which boards belong to the cluster, and how a board joins, proves its presence, or recovers."""
+"""Which nodes belong to the cluster, and how a node joins, proves its presence, or recovers."""

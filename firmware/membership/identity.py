@@ -1,8 +1,8 @@
-"""What a board knows of itself without its journal: its chip, whether it has ever joined, and the
+"""What a node knows of itself without its journal: its chip, whether it has ever joined, and the
 last channel of its cluster.
 
-"Joined" is saved in NVS, apart from the journal. So a board notices if its journal was lost. Then
-it may have forgotten its votes, and must not act like a new board (rule 7).
+"Joined" is saved in NVS, apart from the journal. So a node notices if its journal was lost. Then
+it may have forgotten its votes, and must not act like a new node (rule 7).
 """
 
 from binascii import crc32

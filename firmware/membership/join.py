@@ -1,18 +1,18 @@
-"""How new boards begin a cluster, and how a board without an identity joins it.
+"""How new nodes begin a cluster, and how a node without an identity joins it.
 
-    NEW --a majority of the first boards is new, too--> READY
+    NEW --a majority of the first nodes is new, too--> READY
       |                                                         |
       one has joined                     all are ready, or time is up
       v                                                         v
     LOST --the leader's WELCOME, with the next incarnation--> JOINED
 
-An identity is (id, incarnation), and belongs to one journal. If a board has no journal, a damaged
+An identity is (id, incarnation), and belongs to one journal. If a node has no journal, a damaged
 one, or that of another chip (a copied image), it may have forgotten votes and acks that the others
-count on. So it must not vote with that identity again (rule 7). Each board tells its state in
+count on. So it must not vote with that identity again (rule 7). Each node tells its state in
 HELLO.
 
 Recorded frames do not get here (firmware.membership.peers). So a recorded HELLO neither counts as a
-new board nor makes the leader admit a board.
+new node nor makes the leader admit a node.
 """
 
 from raftnow.raft import message as codes
@@ -23,9 +23,9 @@ from raftnow.raft.message import const
 _FIRST_MS = const(100)
 _LAST_MS = const(1600)
 _TRIES_MAX = const(64)
-_JITTER_MS = const(30)  # so that boards that are switched on together do not send together
+_JITTER_MS = const(30)  # so that nodes that are switched on together do not send together
 _ASK_MS = const(1000)
-_ABSENT = const(4)  # longest election timeouts: a board that is silent for this time is gone
+_ABSENT = const(4)  # longest election timeouts: a node that is silent for this time is gone
 
 
 class Joining:
@@ -39,12 +39,12 @@ class Joining:
         self.state = state
         self.chip = chip
         self._adopt = adopt
-        self._first = {}  # {id: NEW or READY} of the other first boards
+        self._first = {}  # {id: NEW or READY} of the other first nodes
         self._gathered_at_ms = 0
         self._tries = 0
         self._hello_at_ms = self._said_ms = 0
         self._ask_at_ms = 0
-        self._admitted = {}  # leader: {id: (incarnation given, epoch of that board, our term)}
+        self._admitted = {}  # leader: {id: (incarnation given, epoch of that node, our term)}
 
     def takes_part(self):
         """True if the core may vote, ack and follow."""
@@ -68,7 +68,7 @@ class Joining:
     # What is heard.
 
     def cares(self, message):
-        """True if this board has to verify the sender of `message`."""
+        """True if this node has to verify the sender of `message`."""
         if self.state == codes.LOST:
             return message.type == codes.APPEND
         is_lost = message.type == codes.HELLO and message.state == codes.LOST
@@ -79,7 +79,7 @@ class Joining:
         self._hello_at_ms = min(self._hello_at_ms, self._said_ms + _FIRST_MS)
 
     def on_hello(self, message, now_ms):
-        """Another board tells its state."""
+        """Another node tells its state."""
         if self.state == codes.JOINED:
             if message.state == codes.NEW or message.state == codes.READY:
                 self._peers.answer(message, now_ms)
@@ -97,8 +97,8 @@ class Joining:
             self._adopt(message.dst_incarnation)
 
     def on_namesake(self, message):
-        """A HELLO with our own id: a recording, or a second board with this id. Only a leader can
-        decide which board keeps the id. Before there is one, neither may vote."""
+        """A HELLO with our own id: a recording, or a second node with this id. Only a leader can
+        decide which node keeps the id. Before there is one, neither may vote."""
         if message.chip != self.chip and self.state == codes.NEW:
             self.state = codes.LOST
 
@@ -106,7 +106,7 @@ class Joining:
         """Do what is due."""
         raft = self.raft
         if raft.stranger != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # A board that is not a member has answered us: ask for its state.
+            # A node that is not a member has answered us: ask for its state.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.stranger, now_ms)
             raft.note_stranger(codes.NOBODY)
@@ -133,7 +133,7 @@ class Joining:
     # Joining.
 
     def _gather(self, message, now_ms):
-        """This board is new: count the other new boards."""
+        """This node is new: count the other new nodes."""
         if message.state == codes.JOINED:
             # The cluster exists already, perhaps with votes of ours that we have forgotten.
             if self.state == codes.NEW:
@@ -154,7 +154,7 @@ class Joining:
             self._peers.greet(now_ms)
             self._gathered_at_ms = now_ms + raft.settings.gather_ms
             self._adopt(raft.identity >> 8)
-            # It votes, but waits for the other boards before it stands for election: a board that
+            # It votes, but waits for the other nodes before it stands for election: a node that
             # comes after the first election counts as LOST.
             raft.hold_back(self._gathered_at_ms)
         if self.state != codes.READY:
@@ -169,7 +169,7 @@ class Joining:
     # The leader's side.
 
     def _admit(self, message):
-        """Leader: give a board a new identity, or make it a member again, if it needs that."""
+        """Leader: give a node a new identity, or make it a member again, if it needs that."""
         raft = self.raft
         member = message.src
         incarnation, role, chip = raft.configuration.find(member)
@@ -191,18 +191,18 @@ class Joining:
             pass  # it will repeat its HELLO
 
     def _give_identity(self, message, incarnation, chip):
-        """Admit a board under the next incarnation. That is only for the present boot of this
-        board."""
+        """Admit a node under the next incarnation. That is only for the present boot of this
+        node."""
         raft = self.raft
         member = message.src
-        # An identity that we gave in an older term may belong to another board now.
+        # An identity that we gave in an older term may belong to another node now.
         if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
             self._welcome(message, incarnation)
             return
         present = codes.identity(member, incarnation)
         if present in raft.followers and message.chip != chip:
             # Another chip has this id, and keeps it while it is heard. A chip 0 is unknown: that
-            # board was not there when the cluster began, so it gets less time.
+            # node was not there when the cluster began, so it gets less time.
             patience_ms = (
                 raft.settings.remove_ms if chip else _ABSENT * raft.settings.election_max_ms
             )

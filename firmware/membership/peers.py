@@ -1,7 +1,7 @@
 """Protection from replay: a frame counts only if its sender has sent it just now.
 
 A frame's tag shows who made it, not when: somebody may have recorded the frame, and play it back.
-So each frame carries its sender's clock (`seq`), and a board has to know how that clock relates to
+So each frame carries its sender's clock (`seq`), and a node has to know how that clock relates to
 its own. It knows once the sender has echoed it: a HELLO repeats the `seq` of frames that its sender
 has heard, and may ask their senders to answer.
 
@@ -35,8 +35,8 @@ from raftnow.raft.message import const
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
 _ECHOES_MAX = const(23)  # as many as fit into a HELLO
-_CAPACITY = const(28)  # 20 boards and 8 PCs
-_PC_LATE_MS = const(2000)  # between a PC and a board, there may be a slow network
+_CAPACITY = const(28)  # 20 nodes and 8 PCs
+_PC_LATE_MS = const(2000)  # between a PC and a node, there may be a slow network
 _VERIFIED_MS = const(600_000)  # then crystals that differ by 100 ppm are 60 ms apart
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # between two HELLOs
@@ -206,7 +206,7 @@ class Peers:
             if len(verified) == _CAPACITY:
                 self._forget(self._least_recent(), clock_ms)
         elif peer[_EPOCH] != message.epoch:
-            # Epochs only grow, except on a board without a journal, or whose flash was erased.
+            # Epochs only grow, except on a node without a journal, or whose flash was erased.
             is_next = message.epoch > peer[_EPOCH] and message.incarnation > 0
             if not is_next and after_ms <= _newest_sent_ms(peer) + late_ms:
                 return  # it may be from an earlier boot
@@ -241,7 +241,7 @@ class Peers:
         self._echo(message, now_ms, False, True)
 
     def ask(self, member, now_ms):
-        """Ask board `member` (id) for a HELLO."""
+        """Ask node `member` (id) for a HELLO."""
         self._add_echo(member, 0, 0, True, False)
         self._schedule(now_ms, False)
 
@@ -252,7 +252,7 @@ class Peers:
 
     def _echo(self, message, now_ms: int, asks: bool, is_exempt: bool) -> None:
         self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
-        # Boards that were all asked do not answer together. A single answer is not delayed.
+        # Nodes that were all asked do not answer together. A single answer is not delayed.
         is_one_of_many = message.dst == codes.EVERYONE and self._codec.src < codes.FIRST_PC
         self._schedule(now_ms, is_exempt, _JITTER_MS if is_one_of_many else 0)
 
@@ -304,7 +304,7 @@ class Peers:
         if len(echoes) == 1:
             one = hello.data[0]
             if one >= codes.FIRST_PC or self._codec.src >= codes.FIRST_PC:
-                hello.dst = one  # other boards need not listen to it
+                hello.dst = one  # other nodes need not listen to it
         self._said_seq = self._codec.clock(now_ms)
         self._greets = self._is_exempt = False
         self._offered = 0

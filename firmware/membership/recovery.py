@@ -1,10 +1,10 @@
-"""`raftnow cluster recover`: one board continues a cluster whose majority is gone for good.
+"""`raftnow cluster recover`: one node continues a cluster whose majority is gone for good.
 
 The recovered cluster is a new generation, and on the air it is another cluster (raft.auth.title).
-The board that continues keeps its log and is the only member at first. All others are let in as
+The node that continues keeps its log and is the only member at first. All others are let in as
 learners, with identities that nobody has had.
 
-The lost boards may come back after all, and would continue the old generation. So every board
+The lost nodes may come back after all, and would continue the old generation. So every node
 listens for later generations of its cluster. It gives up its own data and joins a later one as soon
 as it has proof that this one has a leader (docs/decisions/17-generations.md).
 """
@@ -18,7 +18,7 @@ from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 
 _LATE_MS = const(300)
 _HOLD_MS = const(1000)  # time for ten questions and answers
-_KNOWN = const(9)  # generations that a board recognises, its own included
+_KNOWN = const(9)  # generations that a node recognises, its own included
 
 # What a frame says about a later generation:
 _NOTHING = const(0)
@@ -45,7 +45,7 @@ def become_only_member(raft, journal, chip):
 
 
 class MustRejoin(Exception):
-    """The cluster was recovered without this board: restart, and ask to be let in."""
+    """The cluster was recovered without this node: restart, and ask to be let in."""
 
 
 class LaterGenerations:
@@ -120,7 +120,7 @@ class Probe:
         return _ASKED
 
     def _ask(self, now_ms):
-        """Say HELLO to that generation, as a board that has no identity."""
+        """Say HELLO to that generation, as a node that has no identity."""
         codec, hello = self._codec, self._message
         if codec.clock(now_ms) >= EPOCH_MS:
             codec.renew(now_ms)

@@ -1,7 +1,7 @@
 """Changes the cluster's key: `raftnow cluster rekey` brings the next key to each board by cable.
 
-A board that has both keys sends with the old one, until it hears an authentic frame with the next
-one: then all boards have that. It deletes the old key, and its own frames tell the others to do the
+A node that has both keys sends with the old one, until it hears an authentic frame with the next
+one: then all nodes have that. It deletes the old key, and its own frames tell the others to do the
 same. The key itself is never sent by radio.
 """
 
@@ -15,7 +15,7 @@ _MARK = "key"
 
 class TwoKeys(KeyRing):
     """The keys of `config`, a firmware.config.Config with a `next_key`. `numbers`: a
-    firmware.storage.nvs.Numbers, where this board saves that it has changed its key."""
+    firmware.storage.nvs.Numbers, where this node saves that it has changed its key."""
 
     def __init__(self, config, numbers):
         super().__init__(config.key, config.key_number)

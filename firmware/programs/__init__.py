@@ -1,1 +1,1 @@
-"""Programs of users, and patches to the firmware: how they get to all boards by radio, and run."""
+"""Programs of users, and patches to the firmware: how they get to all nodes by radio, and run."""

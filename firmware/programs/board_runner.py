@@ -219,6 +219,6 @@ class SlowWarning:
         self.slowest_ms = max(self.slowest_ms, took_ms)
         if self._warned_ms is None or time.ticks_diff(now_ms, self._warned_ms) >= _WARN_MS:
             self._warned_ms = now_ms
-            text = "raftnow: %s held this board for %d ms: use await"
+            text = "raftnow: %s held this node for %d ms: use await"
             print(text % (self._name, self.slowest_ms))
             self.slowest_ms = 0

@@ -1,15 +1,15 @@
-"""Which program this board runs, and which patch to the firmware.
+"""Which program this node runs, and which patch to the firmware.
 
-All boards share the numbers of both (raft.sessions). The leader changes a number, and when that is
-committed, all boards change their program. A board that was off does so when it has caught up and
+All nodes share the numbers of both (raft.sessions). The leader changes a number, and when that is
+committed, all nodes change their program. A node that was off does so when it has caught up and
 has all pieces (firmware.programs.deploy). The runner of programs reads `runs`, and reports:
 
     started -> (failed -> started)... -> works: it ran well for a minute, and stays
-                                      -> give_up: if most boards report this, all return to the
+                                      -> give_up: if most nodes report this, all return to the
                                          program before
 
-A patch (firmware.programs.patches) arrives in the same way. A board uses it after its next restart.
-A PC orders that for one board after another.
+A patch (firmware.programs.patches) arrives in the same way. A node uses it after its next restart.
+A PC orders that for one node after another.
 """
 
 from struct import pack
@@ -30,7 +30,7 @@ _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
 _REPORTS = const(30)
 _ANSWER_MS = const(100)
-_TRIAL_MS = const(30_000)  # a PC waits longer than this for a board to come back
+_TRIAL_MS = const(30_000)  # a PC waits longer than this for a node to come back
 
 
 class Programs:
@@ -38,7 +38,7 @@ class Programs:
     firmware.status.Status; `files`: a firmware.storage.files.Files; `numbers`: a
     firmware.storage.nvs.Numbers; `restart(why)`: reset the chip.
 
-    `runs`: number of the program that this board has to run, 0 if the cluster has given it none.
+    `runs`: number of the program that this node has to run, 0 if the cluster has given it none.
     """
 
     def __init__(self, replica, status, files, numbers, restart):
@@ -60,12 +60,12 @@ class Programs:
         self.rollback_error = b""  # what went wrong with the newer program that was given up
         self._reports_left = 0  # how often to report to the leader that the program fails here
         self._report_ms = 0
-        self._fails_on = []  # leader: boards that report a failure
+        self._fails_on = []  # leader: nodes that report a failure
         patch = numbers.get(nvs.PATCH)
         self._patch = abs(patch)  # the patch for the next start
         self._is_on_trial = patch > 0 and patch != numbers.get(nvs.GOOD_PATCH)
         self._restart_ms = 0  # when to restart for a patch, 0: no restart was ordered
-        self._restart_with = 0  # number of that patch, which this board must have first
+        self._restart_with = 0  # number of that patch, which this node must have first
 
     def tick(self, now_ms):
         """Do what is due; return when there is more to do."""
@@ -99,7 +99,7 @@ class Programs:
         return min(due_ms, self._deployment.tick(missing, now_ms))
 
     def deployment(self):
-        """The firmware.programs.deploy.Deployment of this board."""
+        """The firmware.programs.deploy.Deployment of this node."""
         if self._deployment is None:
             from raftnow.firmware.programs.deploy import Deployment
 
@@ -166,7 +166,7 @@ class Programs:
         self._numbers.set(nvs.GOOD_PROGRAM, self.runs)
 
     def give_up(self):
-        """The program does not work on this board. If most boards report that, all return to the
+        """The program does not work on this node. If most nodes report that, all return to the
         one before."""
         if self.runs and self._numbers.get(nvs.GOOD_PROGRAM) != self.runs:
             self._reports_left = _REPORTS
@@ -189,8 +189,8 @@ class Programs:
     # The leader's part.
 
     def order(self, order, number):
-        """Leader: make all boards run program `number`, or use that patch. Raises Busy, also if
-        this board does not have it: then perhaps no board has it any more."""
+        """Leader: make all nodes run program `number`, or use that patch. Raises Busy, also if
+        this node does not have it: then perhaps no node has it any more."""
         if not self.deployment().holds(number):
             raise Busy()
         raft = self._replica.raft
@@ -201,25 +201,25 @@ class Programs:
             raft.share(with_field(shared, PATCH, number))
 
     def note_failure(self, who, number):
-        """Leader: program `number` does not work on the board with identity `who`."""
+        """Leader: program `number` does not work on the node with identity `who`."""
         raft = self._replica.raft
         shared = raft.sessions.shared
         program, before = shared[APP], shared[PREVIOUS_APP]
         if not number == program == self.runs or number == before:
             return
-        boards = raft.configuration.voters + raft.configuration.learners
-        self._fails_on = [one for one in boards if one == who or one in self._fails_on]
-        if 2 * len(self._fails_on) > len(boards):
+        nodes = raft.configuration.voters + raft.configuration.learners
+        self._fails_on = [one for one in nodes if one == who or one in self._fails_on]
+        if 2 * len(self._fails_on) > len(nodes):
             try:
                 # Both numbers are the same from now on, so this program is not given up in turn.
                 raft.share(with_field(shared, APP, before))
             except Busy:
-                pass  # the boards repeat their reports
+                pass  # the nodes repeat their reports
 
     # Patches.
 
     def restart(self, number):
-        """Restart this board with patch `number`, unless it runs with that already."""
+        """Restart this node with patch `number`, unless it runs with that already."""
         from raftnow.firmware.programs import patches
 
         if patches.installed != number:
@@ -227,7 +227,7 @@ class Programs:
             self._restart_ms = self._replica.now_ms() + _ANSWER_MS  # first, the PC gets its answer
 
     def _judge_patch(self, now_ms):
-        """The patch is used for the first time. If this board finds no leader with it, it restarts
+        """The patch is used for the first time. If this node finds no leader with it, it restarts
         without: nobody could correct the patch by radio."""
         if self._replica.raft.leader != codes.NOBODY:
             self._numbers.set(nvs.GOOD_PATCH, self._patch)

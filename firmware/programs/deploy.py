@@ -1,15 +1,15 @@
-"""Gets a program to all boards by radio, in pieces.
+"""Gets a program to all nodes by radio, in pieces.
 
-The PC (`raftnow app push`) broadcasts each piece once. Then it asks the boards which pieces they
-miss, and repeats those. At last it orders the leader to run the program on all boards
-(firmware.programs.current). A board that was off meanwhile asks the other boards for the pieces:
+The PC (`raftnow app push`) broadcasts each piece once. Then it asks the nodes which pieces they
+miss, and repeats those. At last it orders the leader to run the program on all nodes
+(firmware.programs.current). A node that was off meanwhile asks the other nodes for the pieces:
 
-    PC                     board                  board that was off         board
+    PC                     node                   node that was off          node
      | ------ PIECE -------> |                     | -- POLL for a piece ----> |
      | --- POLL: missing? -> |                     | <------ PIECE ----------- |  for all
      | ---- ORDER: run ----> |  leader
 
-A board accepts only pieces of the program that it wants. Only a PC can make it want another one.
+A node accepts only pieces of the program that it wants. Only a PC can make it want another one.
 This module is loaded when it is first needed.
 """
 
@@ -21,12 +21,12 @@ from raftnow.raft.message import const
 SPARE_KB = 8  # stay free on the flash, for the crash log
 _ALL_MISSING = b"\xff" * 32
 _FIRST_MISSING = b"\x01"
-_CHECK_PIECES = const(8)  # pieces that are checked together, then the board does other work
+_CHECK_PIECES = const(8)  # pieces that are checked together, then the node does other work
 _CHECK_PAUSE_MS = const(5)
 _PAUSE_MS = const(25)  # after each piece, so that they use a tenth of the channel
 _ANSWER_MS = const(100)
 _RARELY_MS = const(5000)  # between two questions if nobody answers
-_TRIES = const(3)  # questions to one board, then another one is asked
+_TRIES = const(3)  # questions to one node, then another one is asked
 _TRIES_MAX = const(60)  # after this many questions without an answer, ask rarely
 _PUSH_MS = const(3000)  # a PC that has sent nothing for this time has given up
 
@@ -54,16 +54,16 @@ class Deployment:
         self._free_kb = 0  # free KB if that was too little for a program, else 0
         self._pushed_ms = -_PUSH_MS  # when a PC last sent a piece
         self._due_ms = 0  # when to ask for the next piece
-        self._tries = 0  # questions since a board has last answered
-        self._place = 0  # which board to ask
+        self._tries = 0  # questions since a node has last answered
+        self._place = 0  # which node to ask
 
     def holds(self, number):
-        """True if program `number` is complete on this board, or is 0."""
+        """True if program `number` is complete on this node, or is 0."""
         return not number or number in self._complete
 
     def tick(self, missing, now_ms):
         """Do what is due; return when there is more to do. `missing`: number of the program that
-        the cluster runs and this board lacks, 0 if none."""
+        the cluster runs and this node lacks, 0 if none."""
         if self._check is not None:
             self._go_on_checking()
             return now_ms + _CHECK_PAUSE_MS
@@ -82,7 +82,7 @@ class Deployment:
                 if found:
                     self._complete.append(self._wanted)
                 else:
-                    self._place += 1  # the copy of that board may be damaged: ask another one
+                    self._place += 1  # the copy of that node may be damaged: ask another one
                 return
 
     def on_piece(self, message):
@@ -110,7 +110,7 @@ class Deployment:
                 self._download = program_files.Download(self._files, number, message.total)
             if self._download.lacks(message.offset):  # if not, it may be a recording
                 self._tries = 0
-                # At a random time, so that boards that lack the same piece do not ask together.
+                # At a random time, so that nodes that lack the same piece do not ask together.
                 self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
                 if message.src >= codes.FIRST_PC:
                     self._pushed_ms = now_ms
@@ -134,7 +134,7 @@ class Deployment:
         """Delete programs that are not needed any more.
 
         These stay: the one that runs, those that the cluster may run or return to, and the one that
-        was wanted last, as its PC may not have ordered it yet. All stay while this board does not
+        was wanted last, as its PC may not have ordered it yet. All stay while this node does not
         know what the cluster runs."""
         if not self._raft.is_current():
             return
@@ -145,7 +145,7 @@ class Deployment:
                 program_files.remove(self._files, number)
 
     def _ask(self, number, now_ms):
-        """Ask a board for the next piece: always the same board, as long as it answers."""
+        """Ask a node for the next piece: always the same node, as long as it answers."""
         raft = self._raft
         if number != self._wanted:
             self._want(number)

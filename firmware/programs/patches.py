@@ -15,7 +15,7 @@ from raftnow.firmware.storage.files import Files
 
 _PACKAGE = "raftnow."
 
-installed = 0  # the number of the patch that this board runs with
+installed = 0  # the number of the patch that this node runs with
 
 
 def firmware_name(hashes):
@@ -26,7 +26,7 @@ def firmware_name(hashes):
 def install(number):
     """Import the modules of patch `number`, before anything else imports those in the image.
 
-    Returns what the board saves as its patch: `number`; 0 if the file is not whole; -number if the
+    Returns what the node saves as its patch: `number`; 0 if the file is not whole; -number if the
     patch is for another firmware."""
     global installed
     files = Files()

@@ -4,7 +4,7 @@ The number is a part of the SHA-256 of what `raftnow app push` sends, which is a
 
     "lamp 1234 rooms 567" newline | the .mpy file of lamp, which has `main` | the .mpy file of rooms
 
-Simulated boards get the source files instead. The file has the pieces in the order in which they
+Simulated nodes get the source files instead. The file has the pieces in the order in which they
 arrived by radio, so that none has to wait in memory, and none is written twice:
 
     pieces, FREE_IN_PIECE bytes each | position of each piece, u8 each | size of the program u16

@@ -23,7 +23,7 @@ from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import const
 
 # Why a platform stops an app.
-BLOCKED = "blocked this board for a second"
+BLOCKED = "blocked this node for a second"
 GREEDY = "took the memory that Wi-Fi needs"
 INTERRUPTS_MAX = const(2)  # an app may catch this many in one turn; then the node restarts
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
@@ -309,7 +309,7 @@ class Runner:
             self._platform.rtc_memory(b"")
             return str(memory[len(_LEFT_OUT) :], "utf8")
         if self._crashes.is_last_try():
-            text = "%s is left out until the next start: with it, this board has crashed again"
+            text = "%s is left out until the next start: with it, this node has crashed again"
             return text % self.file
         return None
 

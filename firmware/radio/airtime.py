@@ -1,4 +1,4 @@
-"""Limits the airtime that the cluster uses, as far as this board hears it.
+"""Limits the airtime that the cluster uses, as far as this node hears it.
 
 Only fresh frames of the own cluster count. So nobody without the key can silence the cluster.
 """
@@ -18,8 +18,8 @@ def airtime_us(length, rate):
 
 
 class Airtime:
-    """`percent`: the share of the channel, 1 to 100. `rate`: of RATES, at which this board sends.
-    It does not know the rate of other boards, and assumes that it is the same."""
+    """`percent`: the share of the channel, 1 to 100. `rate`: of RATES, at which this node sends.
+    It does not know the rate of other nodes, and assumes that it is the same."""
 
     def __init__(self, percent, rate):
         self._rate = rate
@@ -40,6 +40,6 @@ class Airtime:
         passed_ms = min(now_ms - self._at_ms, 2 * _DEPTH_MS)
         self._at_ms = now_ms
         credit_us = self._credit_us + passed_ms * self._us_per_ms
-        # A limit for the debt, too: within a second, the board may send again.
+        # A limit for the debt, too: within a second, the node may send again.
         self._credit_us = max(-self._most_us, min(self._most_us, credit_us))
         return 0 if self._credit_us >= 0 else -self._credit_us // self._us_per_ms + 1

@@ -1,19 +1,19 @@
-"""Which Wi-Fi channel this board uses, and how boards and collectors find each other again.
+"""Which Wi-Fi channel this node uses, and how nodes and collectors find each other again.
 
-All boards share the number of the channel (raft.sessions). The leader changes it, and each board
-goes there a moment after it knows that the change is committed. A board that was off meanwhile
+All nodes share the number of the channel (raft.sessions). The leader changes it, and each node
+goes there a moment after it knows that the change is committed. A node that was off meanwhile
 hears nobody, and looks for the others:
 
     home channel --no leader for _LOST_MS--> visits a few others, then waits at home for an election
-    each visit: DISCOVER; a board that hears it answers ANNOUNCE: the cluster is on that channel
+    each visit: DISCOVER; a node that hears it answers ANNOUNCE: the cluster is on that channel
 
-If answers differ, the one with the later commit index is right. So boards that are scattered meet.
+If answers differ, the one with the later commit index is right. So nodes that are scattered meet.
 
 A collector whose router has changed its channel cannot follow the cluster. It sends ANNOUNCE there.
-Boards that follow a leader visit other channels now and then, more often if a collector is missing,
+Nodes that follow a leader visit other channels now and then, more often if a collector is missing,
 and tell the leader where it is.
 
-A program may join a router's network. Then the router decides the channel: this board visits no
+A program may join a router's network. Then the router decides the channel: this node visits no
 others, and returns to the cluster's channel when the program has left the network.
 
 DISCOVER and ANNOUNCE have a key of their own, which collectors have too (raft.auth). So they verify
@@ -27,19 +27,19 @@ from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
 
-_MOVE_MS = const(500)  # from knowing the new channel to going there: by then, all boards know it
+_MOVE_MS = const(500)  # from knowing the new channel to going there: by then, all nodes know it
 _LOST_MS = const(2000)  # without a leader
-_VISIT_MS = const(40)  # enough for an answer of a busy board
-_VISIT_LONG_MS = const(100)  # enough for a board that lets others answer first
+_VISIT_MS = const(40)  # enough for an answer of a busy node
+_VISIT_LONG_MS = const(100)  # enough for a node that lets others answer first
 _VISITS = const(3)  # in a row
-_LOOK_MS = const(10_000)  # between two visits of a board that follows a leader
+_LOOK_MS = const(10_000)  # between two visits of a node that follows a leader
 _LOOK_OFTEN_MS = const(500)  # the same while a collector is missing
 _MISSED_MS = const(3000)  # a collector announces itself every second
 _FORGOTTEN_MS = const(600_000)  # then stop looking for a missing collector
 _REPORT_EVERY_MS = const(200)
 _REPORT_MS = const(5000)  # the leader that could not be told by then may have changed
 _PAUSE_MS = const(10_000)  # between two moves: two collectors could call the cluster back and forth
-_ANSWER_MS = const(20)  # other boards than the leader answer within this time, if nobody else did
+_ANSWER_MS = const(20)  # other nodes than the leader answer within this time, if nobody else did
 _REST_MS = const(40)  # between two answers: limits what a recorded DISCOVER costs in airtime
 _LATE_MS = const(300)
 
@@ -61,15 +61,15 @@ class Channels:
         self._radio = radio
         self._keep = keep
         self._peers = Peers(codec, _LATE_MS, raft.random_below)
-        self.is_held = False  # a router keeps this board away from the cluster's channel
-        self.home = radio.channel  # the cluster's channel, as far as this board knows
+        self.is_held = False  # a router keeps this node away from the cluster's channel
+        self.home = radio.channel  # the cluster's channel, as far as this node knows
         self._index = 0  # commit index at which `home` was right
         self._next = 0  # the channel to go to at `_move_ms`, 0: none
         self._move_ms = 0
         self._moved_ms = now_ms - _PAUSE_MS
         self._led_ms = now_ms  # when there was last a leader
         self._visits = 0  # visits left, this one included; 0: we are at home
-        self._place = 3 * raft.me  # each board begins with another channel
+        self._place = 3 * raft.me  # each node begins with another channel
         self._extended = 0  # `_place` of the last visit that was extended
         self._due_ms = now_ms + _LOST_MS  # when the next visit begins, or this one ends
         self._collector_ms = None  # when a collector was last heard on our channel
@@ -104,7 +104,7 @@ class Channels:
         return min(due_ms, self._report_ms) if self._called_to else due_ms
 
     def _learn(self, raft, now_ms):
-        """Read the shared channel. A board that still catches up must not: it would learn where the
+        """Read the shared channel. A node that still catches up must not: it would learn where the
         cluster once was."""
         if not raft.is_current():
             return
@@ -166,12 +166,12 @@ class Channels:
         if is_held and not self.is_held:
             channel = self._radio.channel
             why = "looks for a router" if channel == self.home else "is on channel %d" % channel
-            text = "raftnow: this board's Wi-Fi %s: it misses the cluster on channel %d"
+            text = "raftnow: this node's Wi-Fi %s: it misses the cluster on channel %d"
             print(text % (why, self.home))
         self.is_held = is_held
 
     def _can_leave(self, raft, now_ms):
-        """True if this board may miss one heartbeat, and nobody waits for an ack or an answer.
+        """True if this node may miss one heartbeat, and nobody waits for an ack or an answer.
         Under load, all that it misses would have to be sent again."""
         if self._next or raft.heard.due_ms is not None or raft.commit_index < raft.log.last_index:
             return False
@@ -180,7 +180,7 @@ class Channels:
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 
     def _pause(self, now_ms):
-        """Milliseconds until a board that follows a leader looks again."""
+        """Milliseconds until a node that follows a leader looks again."""
         since_ms = _FORGOTTEN_MS if self._collector_ms is None else now_ms - self._collector_ms
         often = _MISSED_MS <= since_ms < _FORGOTTEN_MS
         pause_ms = _LOOK_OFTEN_MS if often else _LOOK_MS
@@ -217,7 +217,7 @@ class Channels:
                 self._discover(now_ms)  # verifies the sender
 
     def answered(self, now_ms):
-        """Other boards of the cluster answer us on this channel. A board without an identity has no
+        """Other nodes of the cluster answer us on this channel. A node without an identity has no
         leader, but need not look elsewhere, where it would miss their answers."""
         if not self._visits:
             self._led_ms = now_ms
@@ -282,7 +282,7 @@ class Channels:
             order.member = self._called_to
 
     def move(self, channel):
-        """Leader: move the cluster to `channel`, as a board asks for it. Raises as `order`, and
+        """Leader: move the cluster to `channel`, as a node asks for it. Raises as `order`, and
         Busy if the cluster has moved less than _PAUSE_MS ago."""
         if self._next or self._raft.now_ms - self._moved_ms < _PAUSE_MS:
             raise Busy()

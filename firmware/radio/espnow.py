@@ -1,5 +1,5 @@
 """Sends and receives frames with MicroPython's `espnow`. All frames are broadcast, so that all
-boards and the collector hear everything.
+nodes and the collector hear everything.
 
 `espnow` has many traps (measured on v1.27.0):
 
@@ -74,7 +74,7 @@ class Radio:
         self._wlan.config(txpower=txpower)
         self.rate = rate
         if rate == FARTHEST:
-            # This board still hears the other rates. Boards with other rates do not hear it.
+            # This node still hears the other rates. Nodes with other rates do not hear it.
             both = network.WLAN.PROTOCOL_DEFAULT | network.WLAN.PROTOCOL_LR
             self._wlan.config(protocol=both)
         self.espnow = espnow.ESPNow()
@@ -85,7 +85,7 @@ class Radio:
 
     def tune(self, channel):
         """Change to `channel`, also for frames that wait to be sent. Returns False if that is
-        impossible: the board's program is in a router's network on another channel, or looks for a
+        impossible: the node's program is in a router's network on another channel, or looks for a
         router."""
         try:
             if self._wlan.isconnected():

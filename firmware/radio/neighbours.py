@@ -1,4 +1,4 @@
-"""How well a board hears the others, for `raftnow radio`. It counts from the first question on.
+"""How well a node hears the others, for `raftnow radio`. It counts from the first question on.
 
 For each sender: id u8, RSSI i8 (dBm, smoothed), frames heard u16, frames missed u16
 """
@@ -46,7 +46,7 @@ class Neighbours:
             one[4] >>= 1
 
     def count(self, src):
-        """A number that changes with each frame that is heard from board `src`."""
+        """A number that changes with each frame that is heard from node `src`."""
         return self._heard[src][3] if src in self._heard else 0
 
     def encode(self):

@@ -1,17 +1,17 @@
-"""The journal: everything that a board must still know after a power cut.
+"""The journal: everything that a node must still know after a power cut.
 
-A board acknowledges a write only after its record is on flash. So if the power goes during a write,
+A node acknowledges a write only after its record is on flash. So if the power goes during a write,
 only a record that nobody relies on yet is lost. Records are appended:
 
     | mark u8 | check u8 | type u8 | length u16 | sequence u32 | payload | CRC-32 u32 |
 
 `check` protects the length, and the CRC everything but the mark. The mark (0) is programmed last,
-and before anything depends on the record. At the next start, the board finds:
+and before anything depends on the record. At the next start, the node finds:
 
     CRC good, mark set    a record
     CRC good, no mark     a complete record that was never acknowledged: it is kept, and marked
     CRC bad,  no mark     a record that a power cut has torn: it is dropped
-    CRC bad,  mark set    damage: an acknowledged record is lost, and the board must not vote
+    CRC bad,  mark set    damage: an acknowledged record is lost, and the node must not vote
 
 A torn record that is not the last one is damage, too, and so is a gap in the sequence numbers.
 docs/inside.md has a drawing.
@@ -32,7 +32,7 @@ _PAYLOAD_MAX = RECORD_MAX - _HEAD - _FOOT
 _HARD_STATE = const(1)  # term u32, vote u32: in one record, so that they always match
 _EPOCH = const(3)  # epoch u32
 SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, piece: counts when it is complete
-_IDENTITY = const(5)  # id u8, incarnation u16, chip u32: of the board to which the journal belongs
+_IDENTITY = const(5)  # id u8, incarnation u16, chip u32: of the node to which the journal belongs
 # Generation u16 of the cluster (firmware.membership.recovery). Without this record, it is 1.
 _GENERATION = const(6)
 # Index u32, term u32, kind u8, then length u8 and data of each entry. They replace all entries from
@@ -91,7 +91,7 @@ class Journal:
         self._append(_HARD_STATE, 8)
 
     def identity(self, member, incarnation, chip):
-        """Write which board the journal belongs to."""
+        """Write which node the journal belongs to."""
         self._close()
         self._identity = (member, incarnation, chip)
         pack_into("<BHI", self._buf, _HEAD, member, incarnation, chip)

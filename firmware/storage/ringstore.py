@@ -1,4 +1,4 @@
-"""Where a board's journal is stored: raw NOR flash, a ring of sectors of 4 KB, erased ahead.
+"""Where a node's journal is stored: raw NOR flash, a ring of sectors of 4 KB, erased ahead.
 
     | erased: magic u32, erases u32, CRC-32 u32 |                                  bytes 0-11
     | opened: number u32, previous u32, before u32, CRC-32 u32 | complete | closed |    12-29
@@ -13,7 +13,7 @@ that sector.
 `complete` and `closed` are marks: bytes that are programmed to 0, of which most bits decide. A new
 state counts once its first sector is marked `complete`. Only then are the sectors of the old state
 erased. A sector is marked `closed` when the next one is opened. So if the newest sector that a
-board finds is closed, sectors are missing, and the board must not vote. Together, this means that
+node finds is closed, sectors are missing, and the node must not vote. Together, this means that
 an older state is never taken for the newest. docs/inside.md has a drawing.
 """
 
@@ -369,7 +369,7 @@ class RingStore(Store):
     # In quiet moments.
 
     def tend(self):
-        """Erase one sector, if any is dirty. The board is deaf meanwhile."""
+        """Erase one sector, if any is dirty. The node is deaf meanwhile."""
         if self.dirty:
             self._erase(self._next(_DIRTY))
 
@@ -378,7 +378,7 @@ class RingStore(Store):
         return self.ready < _RESERVE and self.dirty > 0
 
     def _erase_ahead(self):
-        """At boot, nobody waits for this board yet."""
+        """At boot, nobody waits for this node yet."""
         while self.ready < _AHEAD_AT_BOOT and self.dirty:
             self.tend()
 

@@ -1,7 +1,7 @@
 """What all stores for a journal share: their errors, and the counts of a flash's wear.
 
 A store saves records in order, and knows what a power cut can leave on its medium. What the records
-mean is up to the journal. Boards have a `firmware.storage.ringstore.RingStore`: its methods say
+mean is up to the journal. Nodes have a `firmware.storage.ringstore.RingStore`: its methods say
 what a store does.
 """
 

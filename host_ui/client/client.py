@@ -1,17 +1,17 @@
-"""A PC as a client of the cluster: it hears the boards, reads from them and sends commands.
+"""A PC as a client of the cluster: it hears the nodes, reads from them and sends commands.
 
 Sans-IO, as the core: no socket and no clock. `datagram` and `tick` take the datagrams of the
 collector, and the time in ms. `outgoing` returns the datagrams to send, `heard` the frames that
 were heard, and `finished` the commands that have an outcome. `host_ui/client/link.py` has the
 socket.
 
-A PC holds the cluster's key, but it is not a member: it never votes, and no board waits for it. It
+A PC holds the cluster's key, but it is not a member: it never votes, and no node waits for it. It
 draws a random id from 0xE0 to 0xFE, and a random incarnation. If it hears another PC with the same
 id, it draws a new one.
 
 requests.py   one command or read, and its outcome
 commands.py   sends changes and orders until their outcome is known
-reads.py      reads from boards, and chooses which one to poll next
+reads.py      reads from nodes, and chooses which one to poll next
 """
 
 from collections.abc import Callable, Sequence
@@ -27,7 +27,7 @@ from raftnow.host_ui.client.database import CHANGES, Place, Value, command_text
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
 from raftnow.host_ui.client.reads import HEARD_LATELY_MS, Reads
-from raftnow.host_ui.client.requests import Command, Reading, check_board
+from raftnow.host_ui.client.requests import Command, Reading, check_node
 from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.auth import KeyRing, cluster_hash
 from raftnow.raft.message import (
@@ -108,13 +108,13 @@ class Client:
         self.subscription = Subscription(key, random_bytes(protocol.NAME_SIZE))
         self.use_key(key)
         self._request = self._draw_number()
-        self._commands = Commands(self.codec, self._send, self._new_request, self._choose_board)
+        self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
         self._reads = Reads(self._send, self._new_request)
         self.frames = 0  # how many the collector has heard
-        self.other_versions = {}  # board: its protocol version, if it is not ours
+        self.other_versions = {}  # node: its protocol version, if it is not ours
         self.leader = None  # (term, node) of the newest AppendEntries
         self._leads = None  # (sender, epoch, term) of the last AppendEntries
-        self._led_ms = -HEARD_LATELY_MS  # when a leader was last heard, or a board that follows one
+        self._led_ms = -HEARD_LATELY_MS  # when a leader was last heard, or a node that follows one
         self._handshake = Handshake(self.codec, self._send, self._introduced)
         self._buf = bytearray(FRAME_MAX)
         self._outgoing = []
@@ -125,7 +125,7 @@ class Client:
         if key == self._key:
             return
         self._key = key
-        # Boards say how often the key was changed. This PC only knows the newest one.
+        # Nodes say how often the key was changed. This PC only knows the newest one.
         self.codec.keys = KeyRing(key)
         for key_number in range(1, _KEY_NUMBERS):
             self.codec.keys.add(key_number, key)
@@ -136,9 +136,9 @@ class Client:
         return self.codec.src
 
     @property
-    def boards(self):
-        """{id: host_ui.client.reads.HeardBoard} of the boards that were heard."""
-        return self._reads.boards
+    def nodes(self):
+        """{id: host_ui.client.reads.HeardNode} of the nodes that were heard."""
+        return self._reads.nodes
 
     @property
     def wrong_key_frames(self) -> int:
@@ -160,11 +160,11 @@ class Client:
         return self._commands.finished()
 
     def databases(self) -> dict[int, tuple]:
-        """{node: (applied index, {place: value})}: the last complete database of each board."""
-        return {n: seen.database for n, seen in sorted(self.boards.items()) if seen.database}
+        """{node: (applied index, {place: value})}: the last complete database of each node."""
+        return {n: seen.database for n, seen in sorted(self.nodes.items()) if seen.database}
 
     def tick(self, now_ms: int) -> None:
-        """Do what is due: renew the subscription, repeat commands or give them up, poll boards."""
+        """Do what is due: renew the subscription, repeat commands or give them up, poll nodes."""
         self._outgoing += self.subscription.due(now_ms)
         self._handshake.tick(now_ms)
         self._commands.tick(now_ms)
@@ -181,10 +181,10 @@ class Client:
     def ask(
         self, what: str, node: int | None, place: Place, values: Sequence[Value], now_ms: int
     ) -> Command:
-        """Send a change to board `node`; return its Command. `what`: one of CHANGES. `values`: (new
+        """Send a change to node `node`; return its Command. `what`: one of CHANGES. `values`: (new
         value) of a set, (number to add) of an add, (expected value, new value) of a cas.
 
-        `node` None: any board. If the board that was asked dies, another one is asked; the change
+        `node` None: any node. If the node that was asked dies, another one is asked; the change
         is still applied only once. Raises ValueError, with a sentence for the user, if the place or
         a value is not allowed.
         """
@@ -195,27 +195,27 @@ class Client:
         return self.ask("set", node, place, (value,), now_ms)
 
     def change(self, node: int | None, data: bytes, now_ms: int) -> Command:
-        """Send `data`, a command of the state machine, to board `node`, as `ask`."""
-        return self._start(node, now_ms, command_text(data), data=data, any_board=node is None)
+        """Send `data`, a command of the state machine, to node `node`, as `ask`."""
+        return self._start(node, now_ms, command_text(data), data=data, any_node=node is None)
 
     def retry(self, command: Command, node: int | None, now_ms: int) -> None:
-        """Send a `command` that ended UNSURE again, to board `node` (None: any board). It keeps its
+        """Send a `command` that ended UNSURE again, to node `node` (None: any node). It keeps its
         number, so it is applied only once. Raises ValueError if it is too late for that."""
         self._commands.retry(command, node, now_ms)
 
     def order(self, node: int, order: int, target: int, now_ms: int) -> Command:
         """Send `order` (one of ORDER_TEXTS) to the leader `node`; return the Command. `target`: the
-        board, channel or number of a program that it is about.
+        node, channel or number of a program that it is about.
 
         Raises ValueError if a number is out of range.
         """
         if order not in (ORDER_RUN, ORDER_PATCH, ORDER_RESTART):
-            check_board(target)
+            check_node(target)
         words = "%s: %d" % (ORDER_TEXTS[order], target)
         return self._start(node, now_ms, words, target=target, order=order)
 
     def piece(self, program: int, image: bytes, offset: int, now_ms: int) -> int:
-        """Send all boards the next part of a program: as much of `image` after `offset` as fits
+        """Send all nodes the next part of a program: as much of `image` after `offset` as fits
         into a frame. Returns the length of the frame."""
         message = Message()
         message.type = PIECE
@@ -236,7 +236,7 @@ class Client:
         members=(),
         words: str = "",
     ) -> Command:
-        """Cause the fault `what` (firmware.faults) on board `node`; return the Command. `words`:
+        """Cause the fault `what` (firmware.faults) on node `node`; return the Command. `words`:
         what the user asked for, if this is a part of it.
 
         Raises ValueError if a number is out of range.
@@ -247,30 +247,30 @@ class Client:
     def read(
         self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = DATABASE
     ) -> Reading:
-        """Read from board `node`, with `level` STALE, LINEARIZABLE or LEASE; return the Reading.
-        `part`: DATABASE, MEMBERS, or COUNTS, NEIGHBOURS, WEAR or PROGRAM of that board. Raises
+        """Read from node `node`, with `level` STALE, LINEARIZABLE or LEASE; return the Reading.
+        `part`: DATABASE, MEMBERS, or COUNTS, NEIGHBOURS, WEAR or PROGRAM of that node. Raises
         ValueError for a wrong id."""
         return self._reads.start(node, now_ms, level, part)
 
     def _start(self, node, now_ms, words, **fields):
         if node is not None:
-            check_board(node)
+            check_node(node)
         fields["patience_ms"] = COMMAND_TIMEOUT_MS
         command = Command(self._new_request(), node, now_ms, words, **fields)
         return self._commands.start(command)
 
-    def _choose_board(self, command, now_ms):
-        """Choose the board for a `command` that may go to any: the leader, or if that does not
-        answer, the board that was heard last. None: there is no leader."""
+    def _choose_node(self, command, now_ms):
+        """Choose the node for a `command` that may go to any: the leader, or if that does not
+        answer, the node that was heard last. None: there is no leader."""
         if command.node is None:
             if now_ms - self._led_ms >= HEARD_LATELY_MS:
                 return None
             leader = self.leader and self.leader[1]
-            if leader and now_ms - self.boards[leader].heard_ms < HEARD_LATELY_MS:
+            if leader and now_ms - self.nodes[leader].heard_ms < HEARD_LATELY_MS:
                 return leader
             if now_ms - command.started_ms < LEADER_SPEAKS_MS:
                 return None
-        heard = {node: seen.heard_ms for node, seen in self.boards.items() if node != command.node}
+        heard = {node: seen.heard_ms for node, seen in self.nodes.items() if node != command.node}
         return max(heard, key=lambda node: heard[node], default=command.node)
 
     def _draw_id(self, taken):
@@ -315,9 +315,9 @@ class Client:
         if message.src == self.id and message.incarnation != self.codec.incarnation:
             self._change_id(now_ms)
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-            return  # boards that look for their cluster say it, and may have an old key
+            return  # nodes that look for their cluster say it, and may have an old key
         if message.src < FIRST_PC:
-            # Boards only read frames with the key that they have themselves.
+            # Nodes only read frames with the key that they have themselves.
             self.codec.keys.key_number = frame[0] % _KEY_NUMBERS
         sender = message.sender, message.epoch, message.term
         if message.type == APPEND:

@@ -181,7 +181,7 @@ class Cluster:
         return self.nodes[:planned]
 
     def node_config(self, node: int) -> dict:
-        """config.json of board `node`. A board that joins later has no voters in it."""
+        """config.json of node `node`. A board that joins later has no voters in it."""
         voters = self.first_voters
         return {
             "role": "node",

@@ -28,7 +28,7 @@ OWN_ENTRIES = {
     NOOP: "the first entry of a new leader",
     CONFIGURATION: "the members of the cluster",
     OPEN_SESSION: "a client opens a session",
-    SHARED: "settings of all boards: the channel, the program, which board serves the broker",
+    SHARED: "settings of all nodes: the channel, the program, which node serves the broker",
 }
 _NOTHING = "nothing"
 

@@ -6,7 +6,7 @@
     add 3      remove 3        kill 3      start 3     heal
 
 Stories of the simulator write -> and | instead of `to` and `/`. `kill` and `start` only work on
-simulated boards. All others work on real boards, too: a board causes the fault itself
+simulated nodes. All others work on real boards, too: a node causes the fault itself
 (firmware/faults.py), and ends it when its time is over.
 """
 
@@ -30,25 +30,25 @@ from raftnow.raft.message import FIRST_PC
 
 LASTS_S = 60
 PAUSE_MS = 2000
-PAUSE_MAX_MS = 10_000  # after longer, the board's watchdog would restart it
-# Kind: (what happens, the fault that a board causes; None: the leader or the power switch does it)
+PAUSE_MAX_MS = 10_000  # after longer, the node's watchdog would restart it
+# Kind: (what happens, the fault that a node causes; None: the leader or the power switch does it)
 KINDS = {
-    "mute": ("nobody hears the board", MUTE),
-    "deafen": ("the board hears nobody", DEAFEN),
-    "cut": ("what the first board sends does not reach the second", DEAFEN),
-    "partition": ("boards hear only the boards of their own group", DEAFEN),
-    "pause": ("the board stops working for this time", PAUSE),
+    "mute": ("nobody hears the node", MUTE),
+    "deafen": ("the node hears nobody", DEAFEN),
+    "cut": ("what the first node sends does not reach the second", DEAFEN),
+    "partition": ("nodes hear only the nodes of their own group", DEAFEN),
+    "pause": ("the node stops working for this time", PAUSE),
     "reboot": ("the board restarts", REBOOT),
     "step-down": ("the leader steps down", STEP_DOWN),
-    "time-out": ("the board's election timer runs out", TIME_OUT),
+    "time-out": ("the node's election timer runs out", TIME_OUT),
     "heal": ("all faults end", HEAL),
-    "transfer": ("the board becomes the leader", None),
-    "add": ("the board becomes a voter", None),
-    "remove": ("the board is removed from the members", None),
-    "kill": ("a simulated board loses its power", None),
-    "start": ("a simulated board gets its power back", None),
+    "transfer": ("the node becomes the leader", None),
+    "add": ("the node becomes a voter", None),
+    "remove": ("the node is removed from the members", None),
+    "kill": ("a simulated node loses its power", None),
+    "start": ("a simulated node gets its power back", None),
 }
-# The fault that a board causes: its kind.
+# The fault that a node causes: its kind.
 FAULT_TEXTS = {what: kind for kind, (_, what) in reversed(KINDS.items()) if what is not None}
 ORDERS = {"transfer": ORDER_TRANSFER, "add": ORDER_PROMOTE, "remove": ORDER_REMOVE}
 POWER = ("kill", "start")
@@ -65,10 +65,10 @@ class FaultError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`kind`: one of KINDS. `groups` of boards: one; two for cut, two or more for partition.
+    """`kind`: one of KINDS. `groups` of nodes: one; two for cut, two or more for partition.
 
     `amount`: percent of the frames that are lost, or ms. `lasts_s`: it ends after so many seconds;
-    None: after LASTS_S, but a board that was killed stays off. Raises FaultError.
+    None: after LASTS_S, but a node that was killed stays off. Raises FaultError.
     """
 
     kind: str
@@ -86,19 +86,19 @@ class Fault:
     def _wrong(self):
         if self.kind not in KINDS:
             return "there is no such fault, only %s" % ", ".join(KINDS)
-        boards = self.boards
-        for board in boards:
-            if not 0 < board < FIRST_PC:
-                what = "there is no board %d, only 1 to %d; a time has a unit, like 500 ms"
-                return what % (board, FIRST_PC - 1)
-        if len(set(boards)) != len(boards):
-            return "name each board only once"
+        nodes = self.nodes
+        for node in nodes:
+            if not 0 < node < FIRST_PC:
+                what = "there is no node %d, only 1 to %d; a time has a unit, like 500 ms"
+                return what % (node, FIRST_PC - 1)
+        if len(set(nodes)) != len(nodes):
+            return "name each node only once"
         wanted = {"cut": 2, "heal": len(self.groups), "partition": max(2, len(self.groups))}
         if len(self.groups) != wanted.get(self.kind, 1) or not all(self.groups):
             return {
                 "cut": "say which way, like: cut 1 to 3",
                 "partition": "say who hears whom, like: partition 1 2 / 3 4 5",
-            }.get(self.kind, "say which board")
+            }.get(self.kind, "say which node")
         if self.kind in LASTING and not 0 <= self.amount <= 100:
             return "choose 0 to 100 % of the frames"
         if self.kind == "pause" and not 0 < self.amount <= PAUSE_MAX_MS:
@@ -114,8 +114,8 @@ class Fault:
         return None
 
     @property
-    def boards(self):
-        return tuple(board for group in self.groups for board in group)
+    def nodes(self):
+        return tuple(node for group in self.groups for node in group)
 
     @property
     def lasts_ms(self) -> float:
@@ -126,7 +126,7 @@ class Fault:
         """True if `other` ends when this fault begins."""
         if self.kind == "partition":
             return other.kind == "partition"
-        is_about_all = not self.boards or set(other.boards) <= set(self.boards)
+        is_about_all = not self.nodes or set(other.nodes) <= set(self.nodes)
         enders = ("start",) if other.kind == "kill" else ("heal", "reboot")
         return self.kind in enders and is_about_all
 
@@ -152,7 +152,7 @@ def parse(text):
         found = _TOKEN.match(rest, at)
         if found is None:
             raise FaultError("%s: cannot read '%s'" % (kind, rest[at:].strip()))
-        between, lasts, number, unit, board = found.groups()
+        between, lasts, number, unit, node = found.groups()
         if between:
             groups.append([])
         elif lasts and kind == "pause":
@@ -164,7 +164,7 @@ def parse(text):
                 raise FaultError("%s: leave out '%s %s'" % (kind, number, unit))
             amount = int(number)
         else:
-            groups[-1].append(int(board))
+            groups[-1].append(int(node))
         at = found.end()
     if amount is None:
         amount = 100 if kind in LASTING else PAUSE_MS if kind == "pause" else 0
@@ -173,19 +173,19 @@ def parse(text):
 
 
 def examples(node, others):
-    """Yield a Fault of each kind, done to board `node`; `others`: ids of the rest of the boards."""
+    """Yield a Fault of each kind, done to node `node`; `others`: ids of the rest of the nodes."""
     others_of = {"cut": others[:1], "partition": others}
     for kind in KINDS:
         words = [kind] if kind == "heal" else [kind, node]
         if kind in others_of:
             words += ["/", *others_of[kind]]
-        with suppress(FaultError):  # there is only one board
+        with suppress(FaultError):  # there is only one node
             yield parse(" ".join(map(str, words)))
 
 
 class FaultInjector:
     """Causes faults in the cluster of `client` (host_ui.client.client.Client). `power` switches
-    boards off and on: it has kill(node), kill(node, seconds) and start(node). None: it cannot."""
+    nodes off and on: it has kill(node), kill(node, seconds) and start(node). None: it cannot."""
 
     def __init__(self, client, power=None):
         self.client = client
@@ -197,33 +197,33 @@ class FaultInjector:
         if kind in POWER:
             if not self._power:
                 raise FaultError(
-                    "%s works on simulated boards only: pull the plug of a real one" % kind
+                    "%s works on simulated nodes only: pull the plug of a real one" % kind
                 )
             lasts = () if fault.lasts_s is None else (fault.lasts_s,)
-            for board in fault.boards:
-                getattr(self._power, kind)(board, *lasts)
+            for node in fault.nodes:
+                getattr(self._power, kind)(node, *lasts)
             return []
         if kind in ORDERS:
             if self.client.leader is None:
                 raise FaultError("%s: this needs a leader, and none is heard" % kind)
             leader = self.client.leader[1]
-            return [self.client.order(leader, ORDERS[kind], b, now_ms) for b in fault.boards]
+            return [self.client.order(leader, ORDERS[kind], b, now_ms) for b in fault.nodes]
         lasts_s = fault.lasts_s or LASTS_S  # the frame has this field for every fault
         return [
             self.client.fault(
-                node, KINDS[kind][1], now_ms, fault.amount, lasts_s, others, str(fault)
+                node_id, KINDS[kind][1], now_ms, fault.amount, lasts_s, others, str(fault)
             )
-            for node, others in self._targets(fault)
+            for node_id, others in self._targets(fault)
         ]
 
     def _targets(self, fault):
-        """[(board that causes the fault, the boards that it no longer hears)]."""
-        everybody = sorted(self.client.boards)
+        """[(node that causes the fault, the nodes that it no longer hears)]."""
+        everybody = sorted(self.client.nodes)
         if fault.kind == "cut":
             return [(node, fault.groups[0]) for node in fault.groups[1]]
         if fault.kind == "partition":
             # A named node that is silent now may come back while the partition lasts.
-            known = sorted({*everybody, *fault.boards})
+            known = sorted({*everybody, *fault.nodes})
             apart = [tuple(b for b in known if b not in group) for group in fault.groups]
             return [
                 (node, others)
@@ -231,6 +231,6 @@ class FaultInjector:
                 for node in group
                 if others
             ]
-        if fault.kind == "heal" and not fault.boards:
+        if fault.kind == "heal" and not fault.nodes:
             return [(node, ()) for node in everybody]
-        return [(node, ()) for node in fault.boards]
+        return [(node, ()) for node in fault.nodes]

@@ -30,7 +30,7 @@ def save(folder: pathlib.Path, name: str, data: bytes) -> pathlib.Path:
     """Write `data` to the new file `name` in `folder`; only their owner may read them. Returns the
     path.
 
-    A name that comes from a board must be saved this way. Raises ValueError if it leads out of the
+    A name that comes from a node must be saved this way. Raises ValueError if it leads out of the
     folder, OSError if the file exists or cannot be written.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""Protects a PC against recorded frames, with the same HELLO frames as boards
+"""Protects a PC against recorded frames, with the same HELLO frames as nodes
 (firmware.membership.peers)."""
 
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from raftnow.raft.wire import Codec
 
 class Handshake:
     """`codec`: the PC's own. `send(message, now_ms)` sends a frame. `introduced(node, epoch,
-    now_ms)` is called when board `node`, in that epoch, has come to know this PC."""
+    now_ms)` is called when node `node`, in that epoch, has come to know this PC."""
 
     def __init__(
         self,

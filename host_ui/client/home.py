@@ -1,4 +1,4 @@
-"""Which board connects the cluster to the MQTT broker at home, and what is wrong if none does."""
+"""Which node connects the cluster to the MQTT broker at home, and what is wrong if none does."""
 
 from datetime import timedelta
 
@@ -32,8 +32,8 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
     known = {
         SERVES: (None, None),
         NO_ROUTER: (
-            "no board finds the Wi-Fi %(wifi)s" % home,
-            "is the router on, near a board, and at 2.4 GHz? Is the name right in cluster.toml?",
+            "no node finds the Wi-Fi %(wifi)s" % home,
+            "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?",
         ),
         NEEDED: (
             "node %d did not find the Wi-Fi %s at once, and the majority cannot spare it for longer"
@@ -49,17 +49,17 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
             "is it on? Is the address right in cluster.toml?",
         ),
         REFUSED: (
-            "the broker refuses the boards, with MQTT code %d" % number,
+            "the broker refuses the nodes, with MQTT code %d" % number,
             "the log of the broker says why",
         ),
-        FAILED: ("board %d cannot serve the broker" % server, "'raftnow logs' says why: report it"),
-        TRIES: ("no board serves the broker yet", "wait a moment"),
+        FAILED: ("node %d cannot serve the broker" % server, "'raftnow logs' says why: report it"),
+        TRIES: ("no node serves the broker yet", "wait a moment"),
     }
     what = known.get(kind, known[FAILED])
     if kind == NO_ROUTER and number in _PASSWORD:
         what = "the router refuses the password of the Wi-Fi %(wifi)s" % home, _AGAIN
     elif kind == NO_ROUTER and number not in _AWAY:
-        what = "the router refuses the boards: Wi-Fi's reason %d" % number, "is it full? Restart it"
+        what = "the router refuses the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
     if kind == REFUSED and number in _USER:
         what = "the broker refuses the user '%(user)s' or the password" % home, _AGAIN
     if kind == REFUSED and number == _TAKEN:
@@ -75,6 +75,6 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
 
 
 def line(home: dict) -> str:
-    """`home`, as `described` returns it, in one sentence, if a board serves the broker."""
-    text = "board %(server)d serves the broker at %(broker)s, on channel %(channel)d, since " % home
+    """`home`, as `described` returns it, in one sentence, if a node serves the broker."""
+    text = "node %(server)d serves the broker at %(broker)s, on channel %(channel)d, since " % home
     return text + str(timedelta(seconds=home["since_s"]))

@@ -42,7 +42,7 @@ NEAR = ("127.0.0.1", "192.168.4.1", "255.255.255.255")
 FIND_EVERY_MS = 300
 FILE_EVERY_MS = 1000
 AWAY_MS = 1000  # after a longer gap, this PC was busy or slept: the collector is not to blame
-BOARDS_SPEAK_MS = 1500  # every board in range is heard within this time
+NODES_SPEAK_MS = 1500  # every node in range is heard within this time
 # Clocks that go on while the computer sleeps: on Linux the first one, on macOS the second one.
 _CLOCKS = ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
 
@@ -74,7 +74,7 @@ def clock_ms():
 
 def _date_back(heard, since_ms):
     """Frames may have waited for us, since `since_ms` at the longest. Give them the time at which
-    the collector heard them: else a busy PC would believe that the boards were silent."""
+    the collector heard them: else a busy PC would believe that the nodes were silent."""
     newest = next((one for one in reversed(heard) if one.ticks_ms is not None), None)
     for one in heard:
         if newest is not None and one.ticks_ms is not None:
@@ -267,7 +267,7 @@ class Link:
             select.select([self._socket], [], [], min(TICK_S, left_s))
 
     def _passed_s(self):
-        """Seconds that have passed, without those in which this PC slept or the boards stood
+        """Seconds that have passed, without those in which this PC slept or the nodes stood
         still."""
         return time.monotonic() - self._clock.behind_ms() / 1000
 
@@ -276,7 +276,7 @@ class Link:
         if self.client.leader is None:
             return None
         node = self.client.leader[1]
-        ago_ms = self.now_ms() - self.client.boards[node].heard_ms
+        ago_ms = self.now_ms() - self.client.nodes[node].heard_ms
         return node if ago_ms < HEARD_LATELY_MS else None
 
     def wait_leader(self, timeout_s: float, other_than: int | None = None) -> int:
@@ -296,15 +296,15 @@ class Link:
         return leader
 
     def _leaderless(self, timeout_s):
-        boards = ", ".join(map(str, sorted(self.client.boards)))
-        why = self.trouble() or "heard boards %s: 'raftnow status' says what to do" % boards
+        nodes = ", ".join(map(str, sorted(self.client.nodes)))
+        why = self.trouble() or "heard nodes %s: 'raftnow status' says what to do" % nodes
         return "no leader within %g s: %s" % (timeout_s, why)
 
     def trouble(self):
-        """Why no board is heard, and what to do; "": one is heard, or there was no time yet."""
+        """Why no node is heard, and what to do; "": one is heard, or there was no time yet."""
         if self.obstacle() or not self._is_quiet():
             return self.obstacle()
-        return "no board answers: do they have power, and are they on the collector's channel?"
+        return "no node answers: do they have power, and are they on the collector's channel?"
 
     def obstacle(self):
         """What keeps this PC from hearing a cluster that may work well, and what to do; or ""."""
@@ -320,14 +320,14 @@ class Link:
         return ""
 
     def _is_quiet(self):
-        """True if no board was heard, and there was time enough."""
-        return not self.client.boards and self.now_ms() - self._served_ms >= BOARDS_SPEAK_MS
+        """True if no node was heard, and there was time enough."""
+        return not self.client.nodes and self.now_ms() - self._served_ms >= NODES_SPEAK_MS
 
-    def wait_board(self, timeout_s):
-        """Wait until a board is heard. Raises LinkError, with what to do, if none is in
+    def wait_node(self, timeout_s):
+        """Wait until a node is heard. Raises LinkError, with what to do, if none is in
         `timeout_s`."""
-        if not self.run(lambda: len(self.client.boards) > 0, timeout_s):
-            raise LinkError(self.trouble() or "no board answers: 'raftnow status' says what to do")
+        if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
+            raise LinkError(self.trouble() or "no node answers: 'raftnow status' says what to do")
 
     def ask(self, what, node, place, values, timeout_s):
         """Change `place`, as `change` (`what` and `values`: see Client.ask). Raises ValueError if
@@ -339,10 +339,10 @@ class Link:
         return self.ask("set", node, place, (value,), timeout_s)
 
     def change(self, node, data, timeout_s):
-        """Send `data`, a command of the state machine, to board `node` (None: any board); wait for
+        """Send `data`, a command of the state machine, to node `node` (None: any node); wait for
         the outcome, and return the Command.
 
-        If the named board does not answer within 5 s, other boards are asked. The change is still
+        If the named node does not answer within 5 s, other nodes are asked. The change is still
         applied only once. Raises LinkError if the collector does not answer or there is no leader.
         """
         began_ms = self.now_ms()
@@ -380,7 +380,7 @@ class Link:
             self.run(lambda: False, AGAIN_S)
 
     def read(self, node, timeout_s, level=LINEARIZABLE, part=DATABASE):
-        """Read the database (or another `part`, see Client.read) from board `node`; return the
+        """Read the database (or another `part`, see Client.read) from node `node`; return the
         Reading. With the level LINEARIZABLE, it is not older than this call.
 
         Raises ValueError for a wrong id, LinkError if the collector does not answer.
@@ -390,7 +390,7 @@ class Link:
         return reading
 
     def transfer(self, target, timeout_s):
-        """Make board `target` the leader, and wait until it leads.
+        """Make node `target` the leader, and wait until it leads.
 
         Raises LinkError if that takes longer than `timeout_s`, ValueError for a wrong id.
         """
@@ -402,12 +402,12 @@ class Link:
         self.run(lambda: command.state == REFUSED or self.leader() == target, timeout_s)
         self.client.finished()
         if self.leader() != target:
-            why = "board %d did not take over within %g s" % (target, timeout_s)
+            why = "node %d did not take over within %g s" % (target, timeout_s)
             raise LinkError(command.text if command.state == REFUSED else why)
 
     def order(self, order, target, timeout_s):
         """Send `order` (of firmware.admin) to the leader, and wait until it has begun.
-        `target`: the board, channel or number of a program that it is about.
+        `target`: the node, channel or number of a program that it is about.
 
         Raises LinkError if the leader refuses, or does not answer in `timeout_s`; ValueError for a
         wrong id.
@@ -423,7 +423,7 @@ class Link:
             raise LinkError(command.text)
 
     def members(self):
-        """{id: role} of all boards; roles: raft.message.VOTER, LEARNER, REMOVED.
+        """{id: role} of all nodes; roles: raft.message.VOTER, LEARNER, REMOVED.
 
         Raises LinkError if there is no leader, or it does not answer.
         """
@@ -437,15 +437,15 @@ class Link:
         """Ids of the voters and learners. Raises LinkError, as `members` does."""
         return [member for member, role in self.members().items() if role != REMOVED]
 
-    def _check_member(self, board):
-        """Raises LinkError if the cluster has no such `board`: the answer of a leader is less
+    def _check_member(self, node):
+        """Raises LinkError if the cluster has no such `node`: the answer of a leader is less
         clear."""
         known = self.members()
-        if board not in known:
+        if node not in known:
             raise LinkError(
-                "there is no board %d here, only %s" % (board, ", ".join(map(str, known)))
+                "there is no node %d here, only %s" % (node, ", ".join(map(str, known)))
             )
 
     def databases(self):
-        """{node: (applied index, {place: value})}: the last complete database of each board."""
+        """{node: (applied index, {place: value})}: the last complete database of each node."""
         return self.client.databases()

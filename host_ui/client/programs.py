@@ -1,4 +1,4 @@
-"""Sends a program to all boards by radio; for the boards' side, see firmware/programs."""
+"""Sends a program to all nodes by radio; for the nodes' side, see firmware/programs."""
 
 from __future__ import annotations
 
@@ -19,51 +19,51 @@ if TYPE_CHECKING:
     from raftnow.host_ui.client.client import Client
 
 AIRTIME_SHARE = 0.1
-ASK_EVERY = 4  # pieces, before one board is asked how much it has
+ASK_EVERY = 4  # pieces, before one node is asked how much it has
 TURN_MS = 500  # how long to wait while another PC sends a program
 ROUNDS_MAX = 200  # how often missing pieces are sent again: a bad radio needs far fewer
 TRIES = 3  # to get an answer from a majority: the radio may be busy for a while
 
 
-def board_names(boards: Iterable[int], count: int) -> str:
-    """These boards in words: "all boards" if there are `count` of them."""
-    names = [str(board) for board in sorted(boards)]
+def node_names(nodes: Iterable[int], count: int) -> str:
+    """These nodes in words: "all nodes" if there are `count` of them."""
+    names = [str(node) for node in sorted(nodes)]
     if len(names) == 1:
-        return "board " + names[0]
-    return "all boards" if len(names) == count else "boards " + ", ".join(names)
+        return "node " + names[0]
+    return "all nodes" if len(names) == count else "nodes " + ", ".join(names)
 
 
 def complaint_texts(complaints: Mapping[int, str | None]) -> list[str]:
-    """`complaints` of boards about their program, as sentences: one for all boards with the same
+    """`complaints` of nodes about their program, as sentences: one for all nodes with the same
     complaint."""
-    boards: dict[str, list[int]] = {}
-    for board, complaint in complaints.items():
+    nodes: dict[str, list[int]] = {}
+    for node, complaint in complaints.items():
         if complaint:
-            boards.setdefault(complaint, []).append(board)
-    return ["%s: %s" % (board_names(boards[text], len(complaints)), text) for text in boards]
+            nodes.setdefault(complaint, []).append(node)
+    return ["%s: %s" % (node_names(nodes[text], len(complaints)), text) for text in nodes]
 
 
 @dataclass(slots=True, frozen=True)
 class Running:
-    """What a board says about its programs. Each program has a number; 0: no program."""
+    """What a node says about its programs. Each program has a number; 0: no program."""
 
     runs: int
-    shall_run: int  # the program of the cluster, as far as this board knows
+    shall_run: int  # the program of the cluster, as far as this node knows
     before: int  # the one before `shall_run`, to go back to; the same number if there is none
-    coming: int  # the program that was last sent to the board
-    missing: frozenset[int]  # offsets of the pieces of `coming` that the board still needs
+    coming: int  # the program that was last sent to the node
+    missing: frozenset[int]  # offsets of the pieces of `coming` that the node still needs
     free_kb: int  # free flash if a program did not fit, else 0
     since_s: int
     name: str  # the file that runs; empty: none
     error: str = ""  # what is wrong with the program that runs; empty: nothing
-    failed: str = ""  # why a newer program failed, after which the boards went back to this one
+    failed: str = ""  # why a newer program failed, after which the nodes went back to this one
 
     @property
     def complaint(self) -> str:
         """A problem that the user should know; empty: there is none."""
         if not self.failed:
             return self.error
-        text = "the new program failed (%s), so the boards went back to %s"
+        text = "the new program failed (%s), so the nodes went back to %s"
         text %= (self.failed, self.name or "none")
         return "%s, which fails too (%s)" % (text, self.error) if self.error else text
 
@@ -74,10 +74,10 @@ class Running:
 
     @classmethod
     def read(cls, data: bytes) -> Running:
-        """Decode the answer of a board. Raises ValueError."""
+        """Decode the answer of a node. Raises ValueError."""
         size = calcsize(HEAD)
         if len(data) < size:
-            raise ValueError("too short for what a board says about its programs")
+            raise ValueError("too short for what a node says about its programs")
         runs, shall_run, before, coming, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
         missing = frozenset(FREE_IN_PIECE * n for n in range(bits.bit_length()) if bits >> n & 1)
@@ -88,19 +88,19 @@ class Running:
 
 
 class Push:
-    """Sends `image`, the program `number`, to `boards` (their ids). Call `step` until it returns
-    True. Then `problem` is a sentence if it failed; else `holds` are the boards that have the
+    """Sends `image`, the program `number`, to `nodes` (their ids). Call `step` until it returns
+    True. Then `problem` is a sentence if it failed; else `holds` are the nodes that have the
     program. `silent`: those that do not answer."""
 
-    def __init__(self, client: Client, number: int, image: bytes, boards: list[int]):
+    def __init__(self, client: Client, number: int, image: bytes, nodes: list[int]):
         self.holds: list[int] = []
         self.silent: list[int] = []
         self.problem = ""
         self._client = client
         self._number = number
         self._image = image
-        self._boards = boards
-        self._count = len(boards)
+        self._nodes = nodes
+        self._count = len(nodes)
         self._tries = 1
         self._readings: list[Reading] = []
         self._missing: list[int] = []
@@ -116,18 +116,18 @@ class Push:
                 self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
                 turn, rest = divmod(len(self._missing), ASK_EVERY)
                 if not rest:  # its answer shows how far it is, also in other windows
-                    node = self._boards[turn % len(self._boards)]
+                    node = self._nodes[turn % len(self._nodes)]
                     self._client.read(node, now_ms, STALE, PROGRAM)
         elif not self._readings:
             self._readings = [
-                self._client.read(node, now_ms, STALE, PROGRAM) for node in self._boards
+                self._client.read(node, now_ms, STALE, PROGRAM) for node in self._nodes
             ]
         elif all(reading.finished for reading in self._readings):
             return self._take_answers(now_ms) or bool(self.problem)
         return False
 
     def _take_answers(self, now_ms):
-        """See which pieces the boards miss; True if all is done."""
+        """See which pieces the nodes miss; True if all is done."""
         needed_kb = len(self._image) // 1024 + SPARE_KB
         wanted = set()
         has_turn = not self._rounds
@@ -135,13 +135,13 @@ class Push:
         for reading in self._readings:
             node, running = reading.node, reading.values_as(Running)
             if running is None:
-                self._boards.remove(node)
+                self._nodes.remove(node)
                 if reading.reason:
                     self.silent.append(node)
                 else:
-                    self._count -= 1  # a PC in the place of a board runs no programs
+                    self._count -= 1  # a PC in the place of a node runs no programs
                 continue
-            # The first piece says which program comes. The board may have the other pieces already.
+            # The first piece says which program comes. The node may have the other pieces already.
             missing = running.missing if running.coming == self._number else {0}
             has_turn = has_turn or running.coming == self._number
             wanted |= missing
@@ -150,10 +150,10 @@ class Push:
             elif (
                 self._rounds and running.coming != self._number and 0 < running.free_kb < needed_kb
             ):
-                text = "board %d has only %d KB free: delete files there ('mpremote fs rm')"
+                text = "node %d has only %d KB free: delete files there ('mpremote fs rm')"
                 self.problem = text % (node, running.free_kb)
             elif self._rounds == ROUNDS_MAX:
-                self.problem = "board %d did not receive all of it: is it in range?" % node
+                self.problem = "node %d did not receive all of it: is it in range?" % node
         self._readings = []
         if not wanted and self.silent and 2 * len(self.holds) <= self._count:
             return self._try_again()
@@ -164,13 +164,13 @@ class Push:
         return not self._missing
 
     def _try_again(self):
-        """Ask the silent boards again: they may have missed the question. True: give up."""
+        """Ask the silent nodes again: they may have missed the question. True: give up."""
         if self._tries == TRIES:
-            text = "only %d of %d boards have the program, and %s do not answer: are they on?"
-            missing = board_names(self.silent, 0)
+            text = "only %d of %d nodes have the program, and %s do not answer: are they on?"
+            missing = node_names(self.silent, 0)
             self.problem = text % (len(self.holds), self._count, missing)
             return True
         self._tries += 1
-        self._boards += self.silent
+        self._nodes += self.silent
         self.silent = []
         return False

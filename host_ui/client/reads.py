@@ -1,6 +1,6 @@
-"""Reads from boards: for a caller, or to keep the newest state of each board (polls).
+"""Reads from nodes: for a caller, or to keep the newest state of each node (polls).
 
-Polls and their answers use only a small share of the airtime. A board with news is polled first;
+Polls and their answers use only a small share of the airtime. A node with news is polled first;
 each of the others has its turn.
 """
 
@@ -23,16 +23,16 @@ from raftnow.firmware.radio import neighbours
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client.database import contents, database_of
 from raftnow.host_ui.client.programs import Running
-from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_board
+from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_node
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
-PIECE_MS = 150  # a board that was asked for the next piece of its database has answered by then
-EVERY_MS = 2000  # each board is polled this often: acks do not contain role, vote and uptime
-AGAIN_MS = 300  # before a board with news is polled again
+PIECE_MS = 150  # a node that was asked for the next piece of its database has answered by then
+EVERY_MS = 2000  # each node is polled this often: acks do not contain role, vote and uptime
+AGAIN_MS = 300  # before a node with news is polled again
 AIRTIME_SHARE = 0.02
 HEARD_LATELY_MS = 1000
 TURNS = (PROGRAM, MEMBERS, WEAR)  # what to ask for, in turn, if the database is known
@@ -50,12 +50,12 @@ _READ = {
 
 
 @dataclass(slots=True)
-class HeardBoard:
-    """What is known of a board since it last started."""
+class HeardNode:
+    """What is known of a node since it last started."""
 
     boot: tuple[int, int]  # incarnation, epoch
     heard_ms: int = 0
-    stated: tuple | None = None  # (applied index, digest or None) that the board stated last
+    stated: tuple | None = None  # (applied index, digest or None) that the node stated last
     known: tuple | None = None  # (applied index, digest) of `database`
     database: tuple | None = None  # (applied index, {place: value})
     answer_length: int = FRAME_MAX
@@ -65,7 +65,7 @@ class HeardBoard:
 
     def urgency(self, now_ms: int, known: set) -> int | None:
         """When to poll it. 0: first, as the rest of its database is missing. 1: it has news. 2: the
-        same, but another board with that database was polled already (`known`). 3: it is its turn.
+        same, but another node with that database was polled already (`known`). 3: it is its turn.
         None: not now."""
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.heard_ms < HEARD_LATELY_MS:
@@ -90,24 +90,24 @@ class Reads:
     number for a request."""
 
     def __init__(self, send: Callable[[Message, int], int], new_request: Callable[[], int]):
-        self.boards: dict[int, HeardBoard] = {}
+        self.nodes: dict[int, HeardNode] = {}
         self._send = send
         self._new_request = new_request
         self._pending: dict[int, Reading] = {}
         self._poll_at_ms = 0
 
-    def heard(self, message: Message, now_ms: int) -> HeardBoard:
-        """The HeardBoard of the sender: a new one if the board has restarted."""
+    def heard(self, message: Message, now_ms: int) -> HeardNode:
+        """The HeardNode of the sender: a new one if the node has restarted."""
         boot = (message.incarnation, message.epoch)
-        seen = self.boards.get(message.src)
+        seen = self.nodes.get(message.src)
         if seen is None or boot > seen.boot:
-            seen = self.boards[message.src] = HeardBoard(boot)
+            seen = self.nodes[message.src] = HeardNode(boot)
         seen.heard_ms = now_ms
         return seen
 
     def start(self, node: int, now_ms: int, level: int, part: int, is_poll=False) -> Reading:
-        """Read from board `node`; returns the Reading. Raises ValueError for a wrong id."""
-        check_board(node)
+        """Read from node `node`; returns the Reading. Raises ValueError for a wrong id."""
+        check_node(node)
         reading = Reading(self._new_request(), node, now_ms, level, part, is_poll)
         self._pending[reading.request] = reading
         self._ask(reading, now_ms)
@@ -126,7 +126,7 @@ class Reads:
         length = self._send(message, now_ms)
         reading.due_ms = now_ms + RESEND_MS
         if reading.is_poll:
-            seen = self.boards[reading.node]
+            seen = self.nodes[reading.node]
             seen.polled_ms = now_ms
             cost_us = airtime_us(length, FAR) + airtime_us(seen.answer_length, FAR)
             self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_us / 1000 / AIRTIME_SHARE
@@ -135,25 +135,25 @@ class Reads:
         """Repeat the reads of callers; give up after `timeout_ms`."""
         for reading in list(self._pending.values()):
             if now_ms - reading.started_ms >= timeout_ms:
-                reading.reason = "no answer from board %d, nothing was read" % reading.node
+                reading.reason = "no answer from node %d, nothing was read" % reading.node
                 self._end(reading, REFUSED, now_ms)
             elif now_ms >= reading.due_ms and not reading.is_poll:
                 self._ask(reading, now_ms)
 
     def poll(self, now_ms: int) -> None:
-        """Poll the board that needs it most, if the share of airtime allows it."""
+        """Poll the node that needs it most, if the share of airtime allows it."""
         if now_ms < self._poll_at_ms:
             return
-        known = {seen.known for seen in self.boards.values()}
+        known = {seen.known for seen in self.nodes.values()}
         waiting = []
-        for node, seen in self.boards.items():
+        for node, seen in self.nodes.items():
             urgency = seen.urgency(now_ms, known)
             if urgency is not None:
                 waiting.append((urgency, seen.polled_ms, node))
         if not waiting:
             return
         urgency, _, node = min(waiting)
-        seen, part = self.boards[node], DATABASE
+        seen, part = self.nodes[node], DATABASE
         if urgency == 0:
             self._ask(seen.poll, now_ms)
             return
@@ -165,7 +165,7 @@ class Reads:
         seen.poll = self.start(node, now_ms, STALE, part, is_poll=True)
 
     def again(self, node: int, now_ms: int) -> None:
-        """Repeat the reads from board `node`: it did not know us before, and ignored them."""
+        """Repeat the reads from node `node`: it did not know us before, and ignored them."""
         for reading in self._pending.values():
             if reading.node == node:
                 self._ask(reading, now_ms)
@@ -185,7 +185,7 @@ class Reads:
         reading = self._pending.get(message.request)
         if reading is None or message.src != reading.node:
             return None
-        seen = self.boards[reading.node]
+        seen = self.nodes[reading.node]
         seen.answer_length = length
         # This answer is newer than the last ack.
         seen.stated = moment = message.applied_index, message.digest

@@ -16,10 +16,10 @@ T = TypeVar("T")
 _FINAL = (DONE, REFUSED, UNSURE)
 
 
-def check_board(node: int) -> None:
-    """Raises ValueError, with a sentence for the user, if `node` cannot be the id of a board."""
+def check_node(node: int) -> None:
+    """Raises ValueError, with a sentence for the user, if `node` cannot be the id of a node."""
     if not 1 <= node < FIRST_PC:
-        raise ValueError("board %d is outside 1..%d" % (node, FIRST_PC - 1))
+        raise ValueError("node %d is outside 1..%d" % (node, FIRST_PC - 1))
 
 
 @dataclass(slots=True, eq=False)
@@ -27,8 +27,8 @@ class Command:
     """One change, order or fault. `state` and the fields after it change until it has `finished`.
 
     `words` say what it does. A change has `data`, a command of the state machine. An order is one
-    of ORDER_TEXTS, about `target`, a board, channel or program, and is done when the leader accepts
-    it. A fault is done when its board accepts it. `node` is the board that was asked last; None:
+    of ORDER_TEXTS, about `target`, a node, channel or program, and is done when the leader accepts
+    it. A fault is done when its node accepts it. `node` is the node that was asked last; None:
     there was no leader yet.
     """
 
@@ -50,9 +50,9 @@ class Command:
     session: int = 0  # the session that it belongs to; 0: none yet
     sequence: int = 0  # its number in that session
     copies: int = 0  # how often it was sent
-    boards: int = 1  # how many were asked so far; a board that restarted counts again
+    nodes_asked: int = 1  # how many were asked so far; a node that restarted counts again
     patience_ms: float = 5000  # how long to wait for the outcome
-    any_board: bool = False  # True: no board was named, so any may be asked
+    any_node: bool = False  # True: no node was named, so any may be asked
     is_answered: bool = False  # `node` has answered since it was last asked
 
     @property
@@ -61,12 +61,12 @@ class Command:
 
     @property
     def is_order(self) -> bool:
-        """True if a board carries it out, and it does not go into the log."""
+        """True if a node carries it out, and it does not go into the log."""
         return self.order > 0 or self.fault is not None
 
     @property
     def may_pass(self) -> bool:
-        """True if it may succeed later: no board answered, or there was no leader, or it was
+        """True if it may succeed later: no node answered, or there was no leader, or it was
         busy."""
         return self.state == REFUSED and self.code in (0, NO_LEADER, NOT_NOW)
 
@@ -76,15 +76,15 @@ class Command:
         if self.node is None and self.state == SENT:
             return "waiting for a leader"
         if self.state == SENT and not self.is_order and not self.session:
-            return "waiting for board %d to open a session" % self.node
+            return "waiting for node %d to open a session" % self.node
         if self.state == SENT:
-            return "sent to board %d, waiting for its answer" % self.node
+            return "sent to node %d, waiting for its answer" % self.node
         if self.state == IN_LOG:
             return "in the leader's log as entry %d of term %d" % (self.log_index, self.log_term)
         if self.fault is not None:
-            return "board %d: %s" % (self.node, "done" if self.state == DONE else self.reason)
+            return "node %d: %s" % (self.node, "done" if self.state == DONE else self.reason)
         if self.state == DONE and self.order:
-            return "board %d begins to %s" % (self.node, ORDER_TEXTS[self.order])
+            return "node %d begins to %s" % (self.node, ORDER_TEXTS[self.order])
         if self.state == DONE:
             return "committed as entry %d in %d ms" % (self.log_index, self.elapsed_ms)
         return self.reason
@@ -126,7 +126,7 @@ class Reading:
     state: str = SENT
     values: object = None  # depends on `part`; MEMBERS: [(id, incarnation, role, chip)]
     applied_index: int = 0
-    boot: tuple | None = None  # (incarnation, epoch) of the board that answered
+    boot: tuple | None = None  # (incarnation, epoch) of the node that answered
     elapsed_ms: int = 0
     reason: str = ""
     due_ms: int = 0

@@ -1,13 +1,13 @@
-"""Controls what only simulated boards have: a power switch, parts to touch, and their own time.
+"""Controls what only simulated nodes have: a power switch, parts to touch, and their own time.
 
 There are two more kinds of datagrams than in `collector.protocol`. Both are signed and carry JSON:
 
 | kind | way | content |
 |---|---|---|
-| ACT | PC -> boards | what to do, such as `["kill", 3, 10]` |
-| STATE | boards -> PC | a `State`: when it changes, and every 200 ms |
+| ACT | PC -> nodes | what to do, such as `["kill", 3, 10]` |
+| STATE | nodes -> PC | a `State`: when it changes, and every 200 ms |
 
-The collector of simulated boards, tools/demo/collector.py, takes an ACT and does it.
+The collector of simulated nodes, tools/demo/collector.py, takes an ACT and does it.
 """
 
 import json
@@ -23,17 +23,17 @@ if TYPE_CHECKING:
 
 ACT = 101
 STATE = 102
-EVERY_MS = 200  # between two STATEs; on a busy computer, the boards' time passes more slowly
-HOLDS_MS = 2500  # without a STATE for so long, time goes on without the boards
+EVERY_MS = 200  # between two STATEs; on a busy computer, the nodes' time passes more slowly
+HOLDS_MS = 2500  # without a STATE for so long, time goes on without the nodes
 
 
 class State(NamedTuple):
-    """`ms`: the boards' time. `speed`: how many seconds pass there in one of ours; 0: none.
-    `boards`: {id: parts of the board, None: it has no power}."""
+    """`ms`: the nodes' time. `speed`: how many seconds pass there in one of ours; 0: none.
+    `nodes`: {id: parts of the node, None: it has no power}."""
 
     ms: int
     speed: float
-    boards: dict[int, list[dict[str, Any]] | None]
+    nodes: dict[int, list[dict[str, Any]] | None]
 
     def datagram(self, signer, name: bytes) -> bytes:
         """The datagram for the program `name`; `signer`: see `protocol.authenticator`."""
@@ -49,20 +49,20 @@ class State(NamedTuple):
         if not signer.has_signed(memoryview(datagram), end):
             return None
         try:
-            ms, speed, boards = json.loads(datagram[protocol.CONTENT_AT : end])
-            return cls(int(ms), float(speed), {int(me): parts for me, parts in boards.items()})
+            ms, speed, nodes = json.loads(datagram[protocol.CONTENT_AT : end])
+            return cls(int(ms), float(speed), {int(me): parts for me, parts in nodes.items()})
         except (AttributeError, TypeError, ValueError, RecursionError):
             return None
 
 
-class SimulatedBoards:
-    """Controls the simulated boards of `link`. Raises FaultError if there is no such board."""
+class SimulationControl:
+    """Controls the simulated nodes of `link`. Raises FaultError if there is no such node."""
 
     def __init__(self, link: "Link"):
         self._link = link
 
     def __bool__(self) -> bool:
-        """True if the boards have said that they are simulated."""
+        """True if the nodes have said that they are simulated."""
         return self.state is not None
 
     @property
@@ -70,32 +70,32 @@ class SimulatedBoards:
         return self._link.client.subscription.state
 
     def kill(self, node: int, lasts_s: int = 0) -> None:
-        """Switch board `node` off, for `lasts_s` seconds; 0: until `start`."""
+        """Switch node `node` off, for `lasts_s` seconds; 0: until `start`."""
         self._touch("kill", node, lasts_s)
 
     def start(self, node: int) -> None:
-        """Switch board `node` on."""
+        """Switch node `node` on."""
         self._touch("start", node)
 
     def turn(self, node: int, pin: int, value: float) -> None:
-        """Set the part at `pin` of a board: a button to 1 (pressed) or 0, a slider to 0 to 1."""
+        """Set the part at `pin` of a node: a button to 1 (pressed) or 0, a slider to 0 to 1."""
         self._touch("turn", node, pin, value)
 
     def part(self, groups: Sequence[Sequence[int]]) -> None:
-        """Each board hears only the boards of its own group; the collector hears all."""
+        """Each node hears only the nodes of its own group; the collector hears all."""
         self._act("part", [list(group) for group in groups])
 
     def heal(self) -> None:
-        """All boards hear each other."""
+        """All nodes hear each other."""
         self._act("heal")
 
     def run_at(self, speed: float) -> None:
-        """Set the speed of the boards' time: 1 is normal, 0 stops it."""
+        """Set the speed of the nodes' time: 1 is normal, 0 stops it."""
         self._act("run_at", speed)
 
     def _touch(self, what, node, *how):
-        if self.state is not None and node not in self.state.boards:
-            raise FaultError("there is no board %d" % node)
+        if self.state is not None and node not in self.state.nodes:
+            raise FaultError("there is no node %d" % node)
         self._act(what, node, *how)
 
     def _act(self, *words):
@@ -103,21 +103,21 @@ class SimulatedBoards:
 
 
 class Clock:
-    """A clock that follows the time of simulated boards: it is slow or stands still as they do. So
+    """A clock that follows the time of simulated nodes: it is slow or stands still as they do. So
     no timeout passes meanwhile. `ours()`: ms of this computer, for real boards."""
 
     def __init__(self, ours: Callable[[], int]):
         self._ours = ours
         self._state: State | None = None
         self._heard_ms = 0  # when the state came, by `ours`
-        self._ahead_ms = 0  # of this clock, compared to the boards' time
+        self._ahead_ms = 0  # of this clock, compared to the nodes' time
         self._last_ms = 0
 
     def hear(self, state: State | None) -> None:
         """Take the newest state; None: there is none."""
         if state is None or state is self._state:
             return
-        # After a restart of the boards, or a gap in which this clock ran on without them (the
+        # After a restart of the nodes, or a gap in which this clock ran on without them (the
         # host slept), continue from here. Waiting for them would take as long as the gap.
         has_run_on = self._ours() - self._heard_ms > HOLDS_MS
         if self._state is None or state.ms < self._state.ms or has_run_on:

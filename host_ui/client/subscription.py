@@ -19,7 +19,7 @@ class Subscription:
         self.lost = 0  # datagrams of the collector that did not arrive
         self.refused = 0  # how many of our frames it did not send
         self.refusal = None  # why it refused the last one, as a sentence
-        self.state = None  # of simulated boards (host_ui.client.simulated)
+        self.state = None  # of simulated nodes (host_ui.client.simulated)
         self.denied = None  # why it refuses the subscription, as a sentence
         self._nonce = bytes(protocol.NONCE_SIZE)
         self._number = 0  # of the last datagram that we signed

@@ -9,14 +9,14 @@ COMMIT = "commit"
 REBOOT = "reboot"
 SILENT = "silent"
 BACK = "back"
-FAILURE = "program"  # a problem of a board's program
+FAILURE = "program"  # a problem of a node's program
 ALARM = "alarm"
 NOTE = "note"  # from this PC: the outcome of a command, or a fault that somebody caused
 
 
 @dataclass(slots=True, frozen=True)
 class Event:
-    """One event: its `kind`, its board (None: no board in particular), and a sentence."""
+    """One event: its `kind`, its node (None: no node in particular), and a sentence."""
 
     at_ms: int
     kind: str
@@ -26,7 +26,7 @@ class Event:
 
 @dataclass(slots=True, frozen=True)
 class Mark:
-    """A frame that the picture shows; `dst` None: it is for all boards."""
+    """A frame that the picture shows; `dst` None: it is for all nodes."""
 
     at_ms: int
     type: int

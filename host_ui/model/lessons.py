@@ -6,12 +6,12 @@ from raftnow.host_ui.model.recording import ANSWER, QUESTION
 
 # {name of the story: title}, from easy to difficult.
 LESSONS = {
-    "split_vote": "Two boards ask for votes at once",
+    "split_vote": "Two nodes ask for votes at once",
     "minority_heals": "The leader is on the smaller side",
-    "all_lose_power": "All boards lose power",
-    "missed_change": "A board that missed a change wants to lead",
+    "all_lose_power": "All nodes lose power",
+    "missed_change": "A node that missed a change wants to lead",
     "stale_tail": "A follower has a longer log than its leader",
-    "figure_8": "Figure 8: an old entry on three of five boards",
+    "figure_8": "Figure 8: an old entry on three of five nodes",
 }
 
 _SLOWLY = -4  # steps of the player's speed: 20 times slower than real time

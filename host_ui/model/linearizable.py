@@ -10,7 +10,7 @@ An operation with an unknown outcome may take effect at any time after its call,
 was rejected had no effect. MISMATCH, OVERFLOW and NOT_A_NUMBER are answers of the state machine, so
 they also tell something about the value.
 
-A stale read may return any older state. But until it restarts, a board never goes back to an older
+A stale read may return any older state. But until it restarts, a node never goes back to an older
 state than in the read before.
 
 A history as text:
@@ -23,7 +23,7 @@ A history as text:
     7000 7900 viewer read all lease = 0=0 1=0 2=0 3=33 4=0
     8000 8100 viewer read all stale 2/7 = 0=0 1=0 2=0 3=34 4=0
 
-`no 17`: rejected, with that code of raft/message.py. `stale 2/7`: board 2 answered, after its
+`no 17`: rejected, with that code of raft/message.py. `stale 2/7`: node 2 answered, after its
 seventh start. Values are 34, "text" as in JSON, or nothing.
 """
 
@@ -65,7 +65,7 @@ class Operation:
     number of an add, the expected and the new value of a cas. `place`: None: a read of the whole
     database. `code` (raft/message.py): if it is UNKNOWN, `returned_us` is None; from REJECTED on,
     the operation had no effect. `value`: the result of a read; {place: value} for the whole
-    database. Values are int, str, or None for an empty place. With `level` STALE, `board` is the
+    database. Values are int, str, or None for an empty place. With `level` STALE, `node` is the
     one that answered, and `boot` counts its restarts.
     """
 
@@ -78,7 +78,7 @@ class Operation:
     code: int = COMMITTED
     value: Value | dict[Place, Value] = None
     level: int = LINEARIZABLE
-    board: int = 0
+    node: int = 0
     boot: int = 0
 
     @property
@@ -95,7 +95,7 @@ class Operation:
         if self.kind != "read":
             words.append(_CODE_WORDS.get(self.code) or "no %d" % self.code)
         elif self.level == STALE:
-            words.append("stale %d/%d" % (self.board, self.boot))
+            words.append("stale %d/%d" % (self.node, self.boot))
         elif self.level == LEASE:
             words.append("lease")
         if self.kind == "read" and self.place is None:
@@ -340,14 +340,14 @@ class _Search:
 
 
 def _lines(stale: Iterable[_Step]) -> list[list[_Step]]:
-    """Stale reads of one board between two restarts; each ended before the next one began."""
+    """Stale reads of one node between two restarts; each ended before the next one began."""
     lines = defaultdict(list)
     for step in stale:
-        of_board = lines[step.operation.board, step.operation.boot]
-        for line in of_board:
+        of_node = lines[step.operation.node, step.operation.boot]
+        for line in of_node:
             if line[-1].returned < step.called:
                 line.append(step)
                 break
         else:
-            of_board.append([step])
-    return [line for of_board in lines.values() for line in of_board]
+            of_node.append([step])
+    return [line for of_node in lines.values() for line in of_node]

@@ -1,4 +1,4 @@
-"""The log of a board as far as we know it: the term of each entry. No Qt.
+"""The log of a node as far as we know it: the term of each entry. No Qt.
 
 Terms never go down along a log, so it is enough to keep the index at which each term begins. Two
 rules of §5.3 tell more than the frames alone. If two logs have an entry with the same index and
@@ -70,7 +70,7 @@ class Log:
         return Log(runs[-RUNS_MAX:], last)
 
     def ending(self, index: int, term: int) -> "Log":
-        """This log, once its board has stated that its last entry is `index`, of `term`."""
+        """This log, once its node has stated that its last entry is `index`, of `term`."""
         log = self.with_piece(Log([(index, term)], index)).up_to(index)
         assert log is not None  # it contains `index`
         return log

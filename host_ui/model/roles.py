@@ -1,4 +1,4 @@
-"""The roles of each board over time. No Qt."""
+"""The roles of each node over time. No Qt."""
 
 from collections import deque
 
@@ -7,11 +7,11 @@ from raftnow.host_ui.model.events import SILENT
 from raftnow.host_ui.model.model import SILENT_MS, Model
 from raftnow.host_ui.model.recording import Item
 
-CHANGES_MAX = 4000  # role changes, for each board
+CHANGES_MAX = 4000  # role changes, for each node
 
 
 class Roles:
-    """`lanes`: {board: [(since when in ms, role, term)]}. Role None: not known; SILENT: the board
+    """`lanes`: {node: [(since when in ms, role, term)]}. Role None: not known; SILENT: the node
     was not heard."""
 
     SILENT = -1
@@ -27,9 +27,9 @@ class Roles:
                 self._note(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
         self._event_count = model.event_count
         message = item.message if isinstance(item, HeardFrame) else None
-        board = message and model.boards.get(message.src)
-        if board and not board.silent:  # a frame that was recorded before does not count
-            self._note(board.node, item.at_ms, board.role, board.term)
+        node = message and model.nodes.get(message.src)
+        if node and not node.silent:  # a frame that was recorded before does not count
+            self._note(node.node_id, item.at_ms, node.role, node.term)
 
     def _note(self, node, at_ms, role, term):
         lane = self.lanes.setdefault(node, deque(maxlen=CHANGES_MAX))

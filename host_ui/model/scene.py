@@ -3,9 +3,9 @@
 from typing import Any, NamedTuple
 
 from raftnow.host_ui.model.active_faults import active_faults
-from raftnow.host_ui.model.board_state import BoardState
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -22,9 +22,9 @@ from raftnow.raft.settings import Settings
 
 APART_MS = 1000  # two leaders for a shorter time are normal after an election
 REPLACED_MS = 300  # after so long without a frame, a replaced leader counts as silent
-ELECTION = Settings()  # the default timeouts of boards
+ELECTION = Settings()  # the default timeouts of nodes
 
-# The shape of a board shows its role, also without colour or text.
+# The shape of a node shows its role, also without colour or text.
 LEADS, FOLLOWS, STANDS, GONE, UNKNOWN = "square", "circle", "triangle", "cross", "plain"
 _SHAPES = {LEADER: LEADS, FOLLOWER: FOLLOWS, CANDIDATE: STANDS, PRE_CANDIDATE: STANDS}
 
@@ -45,7 +45,7 @@ _HEARD_HZ = range(20, 5000)  # of a buzzer; the PWM of a lamp is faster
 
 
 def label_of(part: dict[str, Any]) -> str:
-    """The text beside a part (see SceneBoard)."""
+    """The text beside a part (see SceneNode)."""
     if part["kind"] == "thermometer":
         return f"{part['value']:.1f}°"
     if part.get("hz") in _HEARD_HZ and part["level"]:
@@ -53,9 +53,9 @@ def label_of(part: dict[str, Any]) -> str:
     return ""
 
 
-class SceneBoard(NamedTuple):
-    """One board. `crowned`: it is the leader of the newest term. `word`: its role in words.
-    `parts`: what is at the pins of a simulated board:
+class SceneNode(NamedTuple):
+    """One node. `crowned`: it is the leader of the newest term. `word`: its role in words.
+    `parts`: what is at the pins of a simulated node:
 
         {"kind": "lamp", "pin": 2, "level": 0.5, "hz": 440}     0 to 1; hz: only with PWM
         {"kind": "lights", "pin": 5, "colours": [[255, 0, 0]]}  red, green, blue, perhaps white
@@ -64,7 +64,7 @@ class SceneBoard(NamedTuple):
         {"kind": "thermometer", "pin": 4, "value": 21.5}        degrees Celsius
     """
 
-    node: int
+    node_id: int
     shape: str
     crowned: bool
     word: str
@@ -73,11 +73,11 @@ class SceneBoard(NamedTuple):
 
 
 class Scene(NamedTuple):
-    """`groups`: boards of different groups do not hear each other; empty: there is one group.
-    `waits`: how long the boards have heard no leader, from 0 to 1, the longest election timeout;
-    None: not known. From `may_stand` on, a board may ask for votes."""
+    """`groups`: nodes of different groups do not hear each other; empty: there is one group.
+    `waits`: how long the nodes have heard no leader, from 0 to 1, the longest election timeout;
+    None: not known. From `may_stand` on, a node may ask for votes."""
 
-    boards: dict[int, SceneBoard]
+    nodes: dict[int, SceneNode]
     groups: list[list[int]]
     leader: int | None
     waits: float | None
@@ -90,52 +90,52 @@ class SceneBuilder:
     def __init__(self) -> None:
         self.groups: list[list[int]] = []
         self._now_ms = 0.0
-        self._off: dict[int, float] = {}  # {board: since when it has no power, ms}
-        self._whole_ms = 0.0  # when all boards last followed one leader
+        self._off: dict[int, float] = {}  # {node: since when it has no power, ms}
+        self._whole_ms = 0.0  # when all nodes last followed one leader
 
     def show(self, model: Model, now_ms: float, parts: dict | None = None) -> Scene:
-        """The Scene of `model` at `now_ms`. `parts`: {board: what is at its pins; None: it has no
-        power}, if the boards are simulated."""
+        """The Scene of `model` at `now_ms`. `parts`: {node: what is at its pins; None: it has no
+        power}, if the nodes are simulated."""
         self._now_ms = now_ms
         self._look_for_faults(model, parts or {})
-        boards = {node: self._seen(model, node, (parts or {}).get(node)) for node in model.boards}
+        nodes = {node: self._seen(model, node, (parts or {}).get(node)) for node in model.nodes}
         waits = None
         if model.beat_ms is not None:
             waits = min(max(0.0, (now_ms - model.beat_ms) / ELECTION.election_max_ms), 1.0)
-        return Scene(boards, self.groups, model.leader(), waits)
+        return Scene(nodes, self.groups, model.leader(), waits)
 
     def _look_for_faults(self, model, parts):
-        """Find the boards that are split off or have no power. Faults that this PC has caused are
-        known at once. Others show when boards follow different leaders."""
+        """Find the nodes that are split off or have no power. Faults that this PC has caused are
+        known at once. Others show when nodes follow different leaders."""
         now_ms = self._now_ms
         faults = active_faults(model, now_ms)
-        self._off = {n: at_ms for f, at_ms in faults.items() if f.kind == "kill" for n in f.boards}
-        self._off |= {node: now_ms for node, its in parts.items() if its is None}
+        self._off = {n: at_ms for f, at_ms in faults.items() if f.kind == "kill" for n in f.nodes}
+        self._off |= {node_id: now_ms for node_id, its in parts.items() if its is None}
         splits = [f.groups for f in faults if f.kind == "partition" and f.amount == 100]
         split = [list(group) for group in splits[0]] if splits else None
-        gone = {node for node, board in model.boards.items() if self.is_gone(board)}
+        gone = {node_id for node_id, node in model.nodes.items() if self.is_gone(node)}
         followed = [group for group in model.groups().values() if not gone.issuperset(group)]
         if split or len(followed) < 2:
             self._whole_ms = now_ms
         elif now_ms - self._whole_ms > APART_MS:
             split = followed
         self.groups = split or []
-        if split:  # boards without a leader go to the last group
-            split[-1] += set(model.nodes()).difference(*split)
+        if split:  # nodes without a leader go to the last group
+            split[-1] += set(model.node_ids()).difference(*split)
 
-    def is_gone(self, board: BoardState) -> bool:
-        """True if `board` is silent, or known to have no power."""
-        off_ms = self._off.get(board.node)
-        if board.silent or off_ms is not None and board.heard_ms - off_ms < REPLACED_MS:
+    def is_gone(self, node: NodeState) -> bool:
+        """True if `node` is silent, or known to have no power."""
+        off_ms = self._off.get(node.node_id)
+        if node.silent or off_ms is not None and node.heard_ms - off_ms < REPLACED_MS:
             return True
-        return board.role is None and self._now_ms - board.heard_ms > REPLACED_MS
+        return node.role is None and self._now_ms - node.heard_ms > REPLACED_MS
 
-    def _seen(self, model, node, parts):
-        board = model.boards[node]
+    def _seen(self, model, node_id, parts):
+        node = model.nodes[node_id]
         crowned = False
-        if self.is_gone(board):
+        if self.is_gone(node):
             shape, word = GONE, "silent"
         else:
-            shape, word = _SHAPES.get(board.role, UNKNOWN), board.role_name or ""
-            crowned = node == model.leader()
-        return SceneBoard(node, shape, crowned, word, board.term, parts or [])
+            shape, word = _SHAPES.get(node.role, UNKNOWN), node.role_name or ""
+            crowned = node_id == model.leader()
+        return SceneNode(node_id, shape, crowned, word, node.term, parts or [])

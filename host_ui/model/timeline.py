@@ -37,7 +37,7 @@ class Copy:
 
 class History:
     """What was heard of `cluster` (the hash of its name) since `start_ms`. `model`: the newest
-    state. `roles`: those of the boards, over time.
+    state. `roles`: those of the nodes, over time.
 
     Items have numbers, from 1 on. `wall_ms` plus a time in the history is Unix time.
     """
@@ -124,8 +124,8 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
-        self._is_deaf = False  # True: no board is heard
-        self._back = ""  # the note for when boards are heard again
+        self._is_deaf = False  # True: no node is heard
+        self._back = ""  # the note for when nodes are heard again
 
     @property
     def last_ms(self) -> int:
@@ -138,14 +138,14 @@ class Live(History):
         return self._writers[-1]
 
     def follow(self, link: Link, now_ms: int) -> None:
-        """Take what `link` has heard since the last call. Add a note if no board is heard."""
+        """Take what `link` has heard since the last call. Add a note if no node is heard."""
         self.take(link.pump())
         self.tick(now_ms)
         trouble = link.trouble()
         if self._is_deaf != bool(trouble):
             self._is_deaf = bool(trouble)
             self.note(now_ms, None, trouble or self._back)
-            self._back = "the collector is heard again" if link.silence() else "boards are heard"
+            self._back = "the collector is heard again" if link.silence() else "nodes are heard"
 
     def take(self, frames: Iterable[HeardFrame]) -> None:
         """Take frames."""

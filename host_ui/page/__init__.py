@@ -3,7 +3,7 @@ files are what the browser loads.
 
     index.html, page.css   what there is
     page.js                wires it
-    ring.js                the boards, as host_ui.model.scene has them
+    ring.js                the nodes, as host_ui.model.scene has them
     wall.js                switches and numbers, for a tablet on the wall
     links.js               a program in a link
     source.js              where pictures come from, and orders go: a worker, or a server

@@ -111,19 +111,19 @@ function renew(element, about, build) {
 
 function choose(node) {
   chosen = chosen === node ? null : node;
-  $("knobs").replaceChildren(...(chosen === null ? [] : [ring.boards.get(chosen).knobs]));
+  $("knobs").replaceChildren(...(chosen === null ? [] : [ring.nodes.get(chosen).knobs]));
   showChosen(picture);
 }
 
-function showChosen({ boards, groups, time }) {
-  const seen = boards.find((board) => board.node === chosen);
-  const facts = [seen?.node, seen?.offers, seen?.word, seen?.term, seen?.complaint, groups.length, time.live];
+function showChosen({ nodes, groups, time }) {
+  const seen = nodes.find((node) => node.node_id === chosen);
+  const facts = [seen?.node_id, seen?.offers, seen?.word, seen?.term, seen?.complaint, groups.length, time.live];
   renew($("chosen"), facts, () => {
     const heal = make("button", { textContent: "End all faults", onclick: () => order("fault", "heal") });
     const healing = groups.length && time.live ? [heal] : [];
-    const hint = boards.some((board) => board.offers.length) ? "Choose a board: kill it, split it off…" : "";
+    const hint = nodes.some((node) => node.offers.length) ? "Choose a node: kill it, split it off…" : "";
     if (!seen) return [make("span", { textContent: hint }), ...healing];
-    const what = [`Board ${seen.node}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.complaint];
+    const what = [`Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.complaint];
     const buttons = seen.offers.map(([textContent, words]) =>
       make("button", { textContent, onclick: () => order("fault", words) }),
     );

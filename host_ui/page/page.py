@@ -6,9 +6,9 @@ from raftnow.host_ui.client.database import read_place, read_values
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, REFUSED, Command
-from raftnow.host_ui.client.simulated import SimulatedBoards
-from raftnow.host_ui.model.board_actions import BoardActions
+from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.host_ui.model.lessons import Lesson
+from raftnow.host_ui.model.node_actions import NodeActions
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.scene import GONE, RANGES, SceneBuilder, label_of, sign_of
 from raftnow.host_ui.model.timeline import History, Live
@@ -25,8 +25,8 @@ class Page:
         self._link = link
         self._live = live
         self._perform = perform
-        self._simulated = SimulatedBoards(link)
-        self._actions = BoardActions(live, link.client, self._simulated)
+        self._simulated = SimulationControl(link)
+        self._actions = NodeActions(live, link.client, self._simulated)
         self._commands: list[Command] = []  # whose end this page has not been told
         self._said: list[tuple[str, str]] = []  # (kind, text) for the person there
         self._lesson: Lesson | None = None
@@ -49,7 +49,7 @@ class Page:
         if self._lesson:
             self._lesson.hold()
         model, state = player.model, self._simulated.state if player.live else None
-        scene = self._builder.show(model, player.at_ms, state and state.boards)
+        scene = self._builder.show(model, player.at_ms, state and state.nodes)
         is_new = model is not self._model or model.event_count < self._events
         if is_new:
             self._model, self._events, self._marks = model, 0, model.mark_count
@@ -60,9 +60,7 @@ class Page:
         return {
             "title": self._title(scene, trouble),
             "trouble": trouble,
-            "boards": [
-                self._board(seen, model, now_ms) for _, seen in sorted(scene.boards.items())
-            ],
+            "nodes": [self._node(seen, model, now_ms) for _, seen in sorted(scene.nodes.items())],
             "groups": scene.groups,
             "places": self._places(model),
             "is_new": is_new,
@@ -74,20 +72,20 @@ class Page:
         }
 
     def _title(self, scene, trouble):
-        heard = sum(seen.shape != GONE for seen in scene.boards.values())
+        heard = sum(seen.shape != GONE for seen in scene.nodes.values())
         if not heard:
-            return "No board is heard" if scene.boards or trouble else "Looking for the boards…"
+            return "No node is heard" if scene.nodes or trouble else "Looking for the nodes…"
         if scene.leader is None:
-            return "No board leads"
-        return "Board %d leads" % scene.leader
+            return "No node leads"
+        return "Node %d leads" % scene.leader
 
-    def _board(self, seen, model, now_ms):
-        board = model.boards[seen.node]
+    def _node(self, seen, model, now_ms):
+        node = model.nodes[seen.node_id]
         is_gone, offers = seen.shape == GONE, {}
         if self._player.live and self._simulated:
-            offers = self._actions.offers(seen.node, is_gone, now_ms)
+            offers = self._actions.offers(seen.node_id, is_gone, now_ms)
         return {
-            "node": seen.node,
+            "node_id": seen.node_id,
             "shape": seen.shape,
             "crowned": seen.crowned,
             "word": seen.word,
@@ -96,12 +94,12 @@ class Page:
                 part | {"label": label_of(part), "range": RANGES.get(part["kind"])}
                 for part in seen.parts
             ],
-            "complaint": board.complaint or "",
+            "complaint": node.complaint or "",
             "offers": [offer for name, offer in offers.items() if name == "power" or not is_gone],
         }
 
     def _places(self, model):
-        """[place, value, the boards that have another one] each, as texts."""
+        """[place, value, the nodes that have another one] each, as texts."""
         newest = model.reference()
         if newest is None:
             return []
@@ -109,7 +107,7 @@ class Page:
             [
                 str(place),
                 str(newest[1][place]),
-                [node for node in model.nodes() if model.differs(node, place, newest[1])],
+                [node for node in model.node_ids() if model.differs(node, place, newest[1])],
             ]
             for place in model.places()
             if place in newest[1]
@@ -167,11 +165,11 @@ class Page:
     def do_fault(self, words: str) -> None:
         """As on the command line: "kill 3". Real boards have better things to do."""
         if not self._simulated:
-            raise FaultError("only simulated boards can be killed, or split up, from here")
+            raise FaultError("only simulated nodes can be killed, or split up, from here")
         self._actions.do(parse(words), self._link.now_ms())
 
     def do_turn(self, node: int, pin: int, value: float) -> None:
-        """Have a button of a simulated board be pressed (1) or not (0), or a slider be there."""
+        """Have a button of a simulated node be pressed (1) or not (0), or a slider be there."""
         self._simulated.turn(node, pin, value)
 
     def do_go(self, at_ms: float) -> None:

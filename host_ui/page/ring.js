@@ -1,8 +1,8 @@
-// The boards on a ring, what is at their pins, and the frames between them. A cluster that is cut in
+// The nodes on a ring, what is at their pins, and the frames between them. A cluster that is cut in
 // two stands in two halves, with a wall between them.
 
 const FLIGHT_MS = 450; // a frame is on the air for about a millisecond
-const WORD_PX = 56; // smaller boards have no room for a word: their shape says it
+const WORD_PX = 56; // smaller nodes have no room for a word: their shape says it
 const SVG = "http://www.w3.org/2000/svg";
 // From -1 to 1. Each says all without its colour.
 const SHAPES = {
@@ -48,7 +48,7 @@ function mark(sign) {
   return draw("path", { d: SIGNS[sign], class: `mark ${sign.replace(" ", "-")}` });
 }
 
-/** Draws into `root`; `order` as a source has it; `choose(node)`: a person has chosen that board. */
+/** Draws into `root`; `order` as a source has it; `choose(id)`: a person has chosen that node. */
 export class Ring {
   constructor(root, order, choose) {
     this.root = root;
@@ -62,40 +62,40 @@ export class Ring {
       return make("span", {}, svg, sign);
     });
     root.after(make("div", { className: "legend", ariaHidden: "true" }, ...signs));
-    this.boards = new Map();
+    this.nodes = new Map();
     this.flying = 0;
   }
 
-  /** Draw the boards of a `picture`; `chosen`: the node that a person has chosen. */
+  /** Draw the nodes of a `picture`; `chosen`: the node that a person has chosen. */
   show(picture, chosen) {
-    const { boards, groups, marks, time } = picture;
-    for (const [node, board] of this.boards) {
-      if (boards.some((seen) => seen.node === node)) continue;
-      board.root.remove();
-      this.boards.delete(node);
+    const { nodes, groups, marks, time } = picture;
+    for (const [id, node] of this.nodes) {
+      if (nodes.some((seen) => seen.node_id === id)) continue;
+      node.root.remove();
+      this.nodes.delete(id);
     }
-    this.place(groups.length ? groups : [boards.map((seen) => seen.node)]);
-    for (const seen of boards) this.board(seen).show(seen, seen.node === chosen);
-    const listeners = (node) => groups.find((group) => group.includes(node)) ?? boards.map((b) => b.node);
+    this.place(groups.length ? groups : [nodes.map((seen) => seen.node_id)]);
+    for (const seen of nodes) this.node(seen).show(seen, seen.node_id === chosen);
+    const listeners = (id) => groups.find((group) => group.includes(id)) ?? nodes.map((b) => b.node_id);
     for (const [sign, from, to] of marks) {
-      for (const node of to === null ? listeners(from) : [to]) {
-        if (node !== from) this.fly(sign, from, node, FLIGHT_MS / Math.min(1, time.speed), to === null);
+      for (const id of to === null ? listeners(from) : [to]) {
+        if (id !== from) this.fly(sign, from, id, FLIGHT_MS / Math.min(1, time.speed), to === null);
       }
     }
   }
 
-  board(seen) {
-    if (!this.boards.has(seen.node)) {
-      const board = new Board(seen.node, this.order, this.choose);
-      this.boards.set(seen.node, board);
+  node(seen) {
+    if (!this.nodes.has(seen.node_id)) {
+      const node = new NodeView(seen.node_id, this.order, this.choose);
+      this.nodes.set(seen.node_id, node);
       // In their order, for whoever goes through them with a key.
-      const next = [...this.boards.keys()].filter((node) => node > seen.node).sort((a, b) => a - b)[0];
-      this.root.insertBefore(board.root, next ? this.boards.get(next).root : null);
+      const next = [...this.nodes.keys()].filter((id) => id > seen.node_id).sort((a, b) => a - b)[0];
+      this.root.insertBefore(node.root, next ? this.nodes.get(next).root : null);
     }
-    return this.boards.get(seen.node);
+    return this.nodes.get(seen.node_id);
   }
 
-  /** Work out where each board belongs. */
+  /** Work out where each node belongs. */
   place(groups) {
     const { clientWidth: width, clientHeight: height } = this.root;
     const known = JSON.stringify([groups, width, height]);
@@ -110,12 +110,12 @@ export class Ring {
     const up = Math.max(0, height / 2 - size * 1.05);
     this.places = new Map();
     groups.forEach((group, number) => {
-      group.forEach((node, at) => {
+      group.forEach((id, at) => {
         const turn = (2 * Math.PI * at) / group.length;
         const reach = group.length > 1 ? 1 : 0;
         const x = (number + 0.5) * wide + Math.sin(turn) * Math.min(across, up * 1.25) * reach;
         const y = height / 2 - size * 0.12 - Math.cos(turn) * Math.min(up, across * 2) * reach;
-        this.places.set(node, [x, y]);
+        this.places.set(id, [x, y]);
       });
     });
     this.middle = [width / 2, height / 2];
@@ -125,8 +125,8 @@ export class Ring {
       return draw("line", { class: "wall", x1: x, x2: x, y1: 8, y2: height - 8 });
     });
     this.air.replaceChildren(...walls);
-    for (const [node, [x, y]] of this.places) {
-      this.board({ node }).root.style.translate = `${x}px ${y}px`;
+    for (const [id, [x, y]] of this.places) {
+      this.node({ node_id: id }).root.style.translate = `${x}px ${y}px`;
     }
   }
 
@@ -159,20 +159,20 @@ export class Ring {
   }
 }
 
-class Board {
-  constructor(node, order, choose) {
-    this.node = node;
+class NodeView {
+  constructor(id, order, choose) {
+    this.id = id;
     this.order = order;
     const svg = draw("svg", { viewBox: "-1.2 -1.2 2.4 2.4", "aria-hidden": true });
     this.shape = draw("path", { d: SHAPES.plain });
     svg.append(this.shape);
     this.crown = make("span", { className: "crown", textContent: "♛" });
     this.word = make("small");
-    const number = make("b", { textContent: node });
-    this.button = make("button", { className: "board" }, svg, this.crown, number, this.word);
-    this.button.onclick = () => choose(node);
+    const number = make("b", { textContent: id });
+    this.button = make("button", { className: "node" }, svg, this.crown, number, this.word);
+    this.button.onclick = () => choose(id);
     this.row = make("div", { className: "parts" });
-    this.knobs = make("div", { className: "knobs" }); // there is no room for them beside the board
+    this.knobs = make("div", { className: "knobs" }); // there is no room for them beside the node
     this.parts = new Map();
     this.root = make("div", { className: "place" }, this.button, this.row);
   }
@@ -187,7 +187,7 @@ class Board {
     set(this.word, { textContent: seen.word });
     const lamps = seen.parts.filter((part) => part.kind === "lamp");
     const lit = lamps.map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
-    const words = [`Board ${this.node}`, seen.word, ...lit, seen.complaint && "its program failed"];
+    const words = [`Node ${this.id}`, seen.word, ...lit, seen.complaint && "its program failed"];
     set(this.button, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
     this.button.classList.toggle("failed", Boolean(seen.complaint));
     for (const [pin, part] of this.parts) {
@@ -198,7 +198,7 @@ class Board {
     }
     for (const part of seen.parts) {
       if (!this.parts.has(part.pin)) {
-        const fresh = PARTS[part.kind](part, (value) => this.order("turn", this.node, part.pin, value), this.node);
+        const fresh = PARTS[part.kind](part, (value) => this.order("turn", this.id, part.pin, value), this.id);
         this.parts.set(part.pin, { kind: part.kind, ...fresh });
         this.row.append(fresh.root);
         if (fresh.knob) this.knobs.append(fresh.knob);
@@ -241,8 +241,8 @@ const PARTS = {
     };
   },
 
-  button(part, turn, node) {
-    const root = make("button", { className: "push", ariaLabel: `Button of board ${node}, pin ${part.pin}` });
+  button(part, turn, id) {
+    const root = make("button", { className: "push", ariaLabel: `Button of node ${id}, pin ${part.pin}` });
     const press = (event) => {
       if (event.repeat || (event.key && event.key !== " " && event.key !== "Enter")) return;
       if (event.pointerId !== undefined) root.setPointerCapture(event.pointerId);
@@ -254,10 +254,10 @@ const PARTS = {
     return { root, show: ({ value }) => root.classList.toggle("down", value > 0) };
   },
 
-  slider(part, turn, node) {
+  slider(part, turn, id) {
     const [min, max] = part.range;
     const what = part.kind === "slider" ? "Knob" : "Temperature";
-    const ariaLabel = `${what} of board ${node}, pin ${part.pin}`;
+    const ariaLabel = `${what} of node ${id}, pin ${part.pin}`;
     const slider = make("input", { type: "range", min, max, step: "any", ariaLabel });
     const meter = make("meter", { min, max, ariaLabel });
     const label = make("small");

@@ -8,7 +8,7 @@ const SILENT_MS = 2500;
 const AGAIN_MS = 1000;
 const STUCK_S = 20; // on a slow phone, the story of a lesson takes long, too
 
-/** The boards live in this browser. */
+/** The nodes live in this browser. */
 export class Demo {
   constructor(told) {
     this.told = told;
@@ -25,7 +25,7 @@ export class Demo {
       else this.told.loaded(data.loaded);
     };
     this.worker.onerror = (error) => {
-      this.told.gone(`The boards have stopped: ${error.message || "this browser may be too old"}`);
+      this.told.gone(`The nodes have stopped: ${error.message || "this browser may be too old"}`);
     };
   }
 
@@ -40,7 +40,7 @@ export class Demo {
   /** A program can keep Python from everything else: then only a new one helps. */
   renew() {
     this.worker.terminate();
-    this.told.gone("Your program blocked this page. The boards start again.");
+    this.told.gone("Your program blocked this page. The nodes start again.");
     this.begin();
   }
 

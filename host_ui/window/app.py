@@ -14,14 +14,14 @@ from raftnow.host_ui.window.preferences import Preferences
 from raftnow.host_ui.window.qt import application, not_null
 from raftnow.host_ui.window.window import Window
 
-STATE_S = 5  # more than simulated boards need to answer, also on a busy computer
+STATE_S = 5  # more than simulated nodes need to answer, also on a busy computer
 
 
 def run(cluster: Cluster, title: str = "raftnow", greets: bool = False, **options) -> int:
     """Open the window for `cluster`. Returns the exit code when the user or a signal has closed it.
     `greets` and `options`: see Window. Raises LinkError if the collector has no address."""
     with Link.to(cluster) as link:
-        if greets:  # the tour must know whether the boards are simulated
+        if greets:  # the tour must know whether the nodes are simulated
             link.run(lambda: link.client.subscription.state, STATE_S)
         return _show(link, title, greets=greets, **options)
 

@@ -1,4 +1,4 @@
-"""Faults that the user causes: the actions of the menu Board, and a strip with active faults."""
+"""Faults that the user causes: the actions of the menu Node, and a strip with active faults."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -29,7 +29,7 @@ from raftnow.host_ui.client.faults import (
     parse,
 )
 from raftnow.host_ui.model.active_faults import active_faults
-from raftnow.host_ui.model.board_actions import BoardActions
+from raftnow.host_ui.model.node_actions import NodeActions
 from raftnow.host_ui.window import theme
 from raftnow.host_ui.window.banner import Banner
 from raftnow.host_ui.window.qt import not_null
@@ -39,14 +39,14 @@ HELP = "Choose a fault. You can change it below, for example: mute 3 30% for 10 
 
 class Faults(Banner):
     """`window`: a host_ui.window.window.Window. `simulated`: a
-    host_ui.client.simulated.SimulatedBoards; false if the boards are real."""
+    host_ui.client.simulated.SimulationControl; false if the nodes are real."""
 
     def __init__(self, window, simulated=None):
         super().__init__("fault", {"End all faults": self.heal})
         self._window = window
         self._simulated = simulated
         self._may = False  # True: the user has agreed to faults on real boards
-        self._actions = window.link and BoardActions(window.history, window.link.client, simulated)
+        self._actions = window.link and NodeActions(window.history, window.link.client, simulated)
 
     def tick(self, now_ms: int) -> None:
         """Show the active faults."""
@@ -58,30 +58,30 @@ class Faults(Banner):
                 left_s = (at_ms + fault.lasts_ms - now_ms + 999) // 1000
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
         if not texts and self._window.picture.groups:
-            texts = ["Some boards do not hear each other."]
+            texts = ["Some nodes do not hear each other."]
         self.say(escape(" · ".join(texts)))
 
     def entitle(self, actions: dict[str, QAction]) -> None:
-        """Update the texts of the menu Board for the chosen board."""
+        """Update the texts of the menu Node for the chosen node."""
         for name, (label, _) in self._offers().items():
             actions[name].setText(label)
 
     def _offers(self) -> dict[str, tuple[str, str]]:
         if not self._actions:
             return {}
-        board = self._window.history.model.boards.get(self.node)
-        is_gone = board is not None and self._window.picture.is_gone(board)
+        node = self._window.history.model.nodes.get(self.node)
+        is_gone = node is not None and self._window.picture.is_gone(node)
         return self._actions.offers(self.node or 0, is_gone, self._window.now_ms())
 
     @property
     def node(self) -> int | None:
-        """The board for the actions: the chosen one, or else the leader."""
+        """The node for the actions: the chosen one, or else the leader."""
         return self._window.picture.selected or self._window.history.model.leader()
 
     def offered(self, name: str) -> None:
-        """Do the action `name`, one of BoardActions.offers, to `node`."""
+        """Do the action `name`, one of NodeActions.offers, to `node`."""
         if self.node is None:
-            self._window.complain("Choose a board first: click it, or press its number.")
+            self._window.complain("Choose a node first: click it, or press its number.")
         elif self._actions:
             self.order(self._offers()[name][1])
 
@@ -110,7 +110,7 @@ class Faults(Banner):
 
     def ask(self) -> None:
         """Open the list of all faults."""
-        nodes = self._window.history.model.nodes()
+        nodes = self._window.history.model.node_ids()
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
         can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
@@ -119,7 +119,7 @@ class Faults(Banner):
     # For the tour.
 
     def part(self, groups: list[list[int]]) -> None:
-        """From now on, each board hears only the boards of its own group."""
+        """From now on, each node hears only the nodes of its own group."""
         self._actions.part(groups, self._window.now_ms())
 
     def heal(self) -> None:

@@ -53,16 +53,16 @@ class Form(QWidget):
         self.expected = self._field("if it is", "34", tip)
         tip = "A whole number, or a text of at most 128 letters. A number stays a number."
         self.value = self._field("value", "34", tip)
-        tip = "The board that gets the change and sends it to the leader. Empty: any board."
-        self.node = self._field("board", "any", tip)
+        tip = "The node that gets the change and sends it to the leader. Empty: any node."
+        self.node = self._field("node", "any", tip)
         self.button = QPushButton("Change")
         self.button.setObjectName("main")
         self.button.setAutoDefault(True)
         self.button.clicked.connect(self.submit)
         self.again = QPushButton("Try again")
-        self.again.setToolTip("Ask another board. The change is still made only once.")
+        self.again.setToolTip("Ask another node. The change is still made only once.")
         self.again.clicked.connect(lambda: self._do(self._ask_again))
-        self.outcome = QLabel("Any board accepts a change. The leader sends it to all boards.")
+        self.outcome = QLabel("Any node accepts a change. The leader sends it to all nodes.")
         self.outcome.setWordWrap(True)
         self.outcome.setAlignment(Qt.AlignmentFlag.AlignTop)
         self.outcome.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
@@ -122,7 +122,7 @@ class Form(QWidget):
         except ValueError as error:
             self.command = None
             text = str(error)
-            fields = {"board": self.node, "place": self.place, "expected": self.expected}
+            fields = {"node": self.node, "place": self.place, "expected": self.expected}
             named = [f for name, f in fields.items() if text.removeprefix("a ").startswith(name)]
             self._mark(named[0] if named else self.value)
             self._say("✕  " + text, "bad")
@@ -130,7 +130,7 @@ class Form(QWidget):
 
     def _submit(self) -> None:
         what = self.what.currentText()
-        node = self._board()
+        node = self._node()
         place = read_place(_given(self.place, "place"))
         newest = self._model.reference()
         present = newest and newest[1].get(place)
@@ -141,20 +141,20 @@ class Form(QWidget):
         self.command = self._link.client.ask(what, node, place, values, self._link.now_ms())
         self._link.flush()
 
-    def _board(self) -> int | None:
-        """The board in the form; None: any board."""
+    def _node(self) -> int | None:
+        """The node in the form; None: any node."""
         text = self.node.text().strip()
         if not text:
             return None
-        node = whole_number(text, "board")
-        requests.check_board(node)
-        if node not in self._model.boards:
-            there = ", ".join(map(str, self._model.nodes()))
-            raise ValueError(f"board {node} has not been heard" + (there and f", only {there}"))
+        node = whole_number(text, "node")
+        requests.check_node(node)
+        if node not in self._model.nodes:
+            there = ", ".join(map(str, self._model.node_ids()))
+            raise ValueError(f"node {node} has not been heard" + (there and f", only {there}"))
         return node
 
     def _ask_again(self) -> None:
-        """Ask any board. The change keeps its number, so it is applied only once."""
+        """Ask any node. The change keeps its number, so it is applied only once."""
         assert self.command is not None  # else the button is hidden
         self._link.client.retry(self.command, None, self._link.now_ms())
         self._link.flush()

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-MENUS = ("&File", "&View", "&Time", "&Board", "&Lessons", "&Help")
-FILE, VIEW, TIME, BOARD, LESSON, HELP = MENUS
+MENUS = ("&File", "&View", "&Time", "&Node", "&Lessons", "&Help")
+FILE, VIEW, TIME, NODE, LESSON, HELP = MENUS
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class Row:
 # Name, title and key of each panel.
 PANELS = (
     ("database", "Database", "F4"),
-    ("boards", "Boards", "F5"),
+    ("nodes", "Nodes", "F5"),
     ("logs", "Logs", "F6"),
     ("timeline", "Timeline", "F7"),
     ("events", "Events", "F8"),
@@ -43,4 +43,4 @@ def sheet(rows: Iterable[Row]) -> Iterator[tuple[str, str]]:
             yield keys, f"{where}{row.text}".replace("&", "")
     for _, title, key in PANELS:
         yield key, f"Show or hide the panel {title}"
-    yield "1 … 9", "Choose that board"
+    yield "1 … 9", "Choose that node"

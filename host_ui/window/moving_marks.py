@@ -1,7 +1,7 @@
 """The marks that move over the picture. Each one is a frame that was heard, in slow motion.
 
-The mark of a frame to all boards goes to each of them and fades on its way, as nobody knows which
-boards received it.
+The mark of a frame to all nodes goes to each of them and fades on its way, as nobody knows which
+nodes received it.
 """
 
 from collections import deque
@@ -75,7 +75,7 @@ class MovingMarks:
         self._marks.clear()
 
     def start(self, marks: Iterable[Mark], hearers: Callable[[int], Iterable[int]]) -> None:
-        """Start `marks`. A frame to all boards goes to `hearers(sender)`."""
+        """Start `marks`. A frame to all nodes goes to `hearers(sender)`."""
         for mark in marks:
             if self.beats or mark.loaded or mark.type not in (APPEND, ACK):
                 targets = hearers(mark.src) if mark.dst is None else (mark.dst,)
@@ -85,7 +85,7 @@ class MovingMarks:
         self, now_ms: float, points: dict[int, QPointF], pc: QPointF, edge: float
     ) -> Iterator[tuple[Mark, QPointF, float]]:
         """Yield (mark, place, opacity from 0 to 1) of each mark. `points`: the middle of each
-        board; marks start and end `edge` px away from it."""
+        node; marks start and end `edge` px away from it."""
         while self._marks and now_ms - self._marks[0][0].at_ms >= MOVING_MS:
             self._marks.popleft()
         for mark, target in self._marks:

@@ -1,15 +1,15 @@
-"""Draws what is at the pins of simulated boards: lamps, and buttons and sliders for the mouse."""
+"""Draws what is at the pins of simulated nodes: lamps, and buttons and sliders for the mouse."""
 
 from collections.abc import Callable
 
 from PyQt6.QtCore import QPointF, QRectF, Qt
 from PyQt6.QtGui import QColor, QFontMetricsF, QPainter, QPen
 
-from raftnow.host_ui.model.scene import RANGES, SceneBoard, label_of
+from raftnow.host_ui.model.scene import RANGES, SceneNode, label_of
 from raftnow.host_ui.window import theme
 from raftnow.host_ui.window.theme import look
 
-PARTS_ROOM = 34  # px, below a board
+PARTS_ROOM = 34  # px, below a node
 HIGH, GAP = 22, 8
 LIGHT = 14  # px, from one of several lights to the next
 LIGHTS_MAX = 12  # the others are not drawn
@@ -29,7 +29,7 @@ class Parts:
 
     def __init__(self, touch: Callable[[int, int, float], object]):
         self._touch = touch
-        self._places: list[tuple[QRectF, int, dict]] = []  # (box, board, part) of each
+        self._places: list[tuple[QRectF, int, dict]] = []  # (box, node, part) of each
         self._held: tuple[QRectF, int, dict] | None = None  # the part under the mouse button
         self._stays = False  # True: the button stays pressed
 
@@ -37,8 +37,8 @@ class Parts:
         """Start a new picture."""
         self._places.clear()
 
-    def paint(self, painter: QPainter, seen: SceneBoard, top: QPointF, room: float) -> None:
-        """Draw the parts of a board in a row below `top`, at most `room` px wide."""
+    def paint(self, painter: QPainter, seen: SceneNode, top: QPointF, room: float) -> None:
+        """Draw the parts of a node in a row below `top`, at most `room` px wide."""
         measure = QFontMetricsF(painter.font())
         labels = [label_of(part) for part in seen.parts]
         widths = [
@@ -59,7 +59,7 @@ class Parts:
                 beside = QRectF(box.right() + 4, box.top(), own - box.width(), HIGH)
                 painter.drawText(beside, Qt.AlignmentFlag.AlignCenter, label)
             place = QRectF(top + box.topLeft() * size, box.size() * size)
-            self._places.append((place, seen.node, part))
+            self._places.append((place, seen.node_id, part))
             left += own + GAP
         painter.restore()
 

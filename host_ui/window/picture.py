@@ -1,4 +1,4 @@
-"""The picture: the boards in a circle, what is at their pins, and the frames between them.
+"""The picture: the nodes in a circle, what is at their pins, and the frames between them.
 
 It draws a host_ui.model.scene.Scene. If the cluster is split, each group has its own circle, with a
 dashed line between them.
@@ -11,17 +11,17 @@ from PyQt6.QtCore import QPointF, QRectF, Qt, pyqtSignal
 from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QPainter, QPen
 from PyQt6.QtWidgets import QWidget
 
-from raftnow.host_ui.model.board_state import BoardState
 from raftnow.host_ui.model.frames import member_name
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.scene import (
     FOLLOWS,
     GONE,
     LEADS,
     STANDS,
     Scene,
-    SceneBoard,
     SceneBuilder,
+    SceneNode,
     sign_of,
 )
 from raftnow.host_ui.window import theme
@@ -31,18 +31,18 @@ from raftnow.host_ui.window.theme import look
 from raftnow.raft.names import TYPE_NAMES
 
 NEAR_PX = 10
-SETTLES = 0.25  # of the way to its new place, a board moves in each picture
-AS_TEXT = "The panels Boards and Events show the same as text"
-HINT = "Right-click a board to kill it, split it off…"
+SETTLES = 0.25  # of the way to its new place, a node moves in each picture
+AS_TEXT = "The panels Nodes and Events show the same as text"
+HINT = "Right-click a node to kill it, split it off…"
 
 
 class Picture(QWidget):
     """Draws the state in `model`. Call `show_moment` for each new picture."""
 
-    picked = pyqtSignal(int)  # a board was clicked
-    menu_wanted = pyqtSignal(object)  # the menu of a board, at this place on the screen
+    picked = pyqtSignal(int)  # a node was clicked
+    menu_wanted = pyqtSignal(object)  # the menu of a node, at this place on the screen
     mark_picked = pyqtSignal(object)  # a Mark was clicked
-    touched = pyqtSignal(int, int, float)  # (board, pin, new value): the user changes a part
+    touched = pyqtSignal(int, int, float)  # (node, pin, new value): the user changes a part
 
     def __init__(self, model: Model):
         super().__init__()
@@ -50,25 +50,25 @@ class Picture(QWidget):
         self.moving = MovingMarks()
         self._taken = 0  # how many marks of the model have started
         self._now_ms = 0.0
-        self._points = {}  # board: its middle, px
+        self._points = {}  # node: its middle, px
         self._builder = SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
-        self._room = 0.0  # px, for the parts of one board
-        self.selected = None  # the chosen board
+        self._room = 0.0  # px, for the parts of one node
+        self.selected = None  # the chosen node
         self.hint = HINT
         self.past: str | None = None  # if the shown moment is in the past: how long ago
         self.painted = 0  # how many pictures were drawn
         self.setMinimumSize(320, 240)
         self.setMouseTracking(True)
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
-        self.setAccessibleName("Boards")
+        self.setAccessibleName("Nodes")
         self.setAccessibleDescription(AS_TEXT)
 
     def select(self, node: int) -> None:
-        """Choose board `node`: the menu Board is about it."""
+        """Choose node `node`: the menu Node is about it."""
         self.selected = node
-        self.setAccessibleDescription(f"Board {node} is chosen. {AS_TEXT}")
+        self.setAccessibleDescription(f"Node {node} is chosen. {AS_TEXT}")
 
     def show_moment(self, model: Model, now_ms: float, parts: dict | None = None) -> None:
         """Draw `model` at the moment `now_ms`. `parts`: see SceneBuilder.show."""
@@ -77,7 +77,7 @@ class Picture(QWidget):
             self._model = model
             self.moving.clear()
             self._taken = model.mark_count - len(model.marks)
-        # First, as marks only go to boards of the same group.
+        # First, as marks only go to nodes of the same group.
         self.scene = self._builder.show(model, now_ms, parts)
         new = min(model.mark_count - self._taken, len(model.marks))
         self._taken = model.mark_count
@@ -89,40 +89,40 @@ class Picture(QWidget):
         self.update()
 
     def _hearers(self, node: int) -> list[int]:
-        """The boards that may hear `node`."""
-        return next((group for group in self.groups if node in group), self._model.nodes())
+        """The nodes that may hear `node`."""
+        return next((group for group in self.groups if node in group), self._model.node_ids())
 
     @property
     def groups(self) -> list[list[int]]:
-        """Boards of different groups do not hear each other; empty: there is one group."""
+        """Nodes of different groups do not hear each other; empty: there is one group."""
         return self.scene.groups
 
-    def is_gone(self, board: BoardState) -> bool:
-        """True if `board` is silent, and so crossed out."""
-        return self._builder.is_gone(board)
+    def is_gone(self, node: NodeState) -> bool:
+        """True if `node` is silent, and so crossed out."""
+        return self._builder.is_gone(node)
 
     # Geometry, px.
 
     @property
     def size_px(self) -> float:
-        """From the middle of a board to its edge."""
+        """From the middle of a node to its edge."""
         room = min(self.width() / (1 + bool(self.groups)), self.height())
-        return max(17.0, min(room / (5 + 1.1 * len(self._model.boards)), self.height() / 13))
+        return max(17.0, min(room / (5 + 1.1 * len(self._model.nodes)), self.height() / 13))
 
     def _middle(self) -> QPointF:
         return QPointF(self.width() / 2, self.height() / 2)
 
     def _places(self) -> dict[int, QPointF]:
-        """The place of each board."""
-        groups = self.groups or [self._model.nodes()]
+        """The place of each node."""
+        groups = self.groups or [self._model.node_ids()]
         size, wide = self.size_px, self.width() / len(groups)
         # Room for the crown or the role, and for the title of a group.
         above = max(2.2 * size, size + 40) + (44 if self.groups else 0)
-        if any(seen.parts for seen in self.scene.boards.values()):
+        if any(seen.parts for seen in self.scene.nodes.values()):
             above += PARTS_ROOM
         reach = max(size, min(wide / 2 - size - 30, self.height() / 2 - above))
         most = max(map(len, groups), default=1)
-        # With many boards, a row of parts must not be wider than its board.
+        # With many nodes, a row of parts must not be wider than its node.
         apart = 2 * reach * math.sin(math.pi / max(2, most))
         self._room = apart - theme.MARGIN if most <= 5 else 2 * size
         places = {}
@@ -134,7 +134,7 @@ class Picture(QWidget):
         return places
 
     def node_at(self, point: QPointF) -> int | None:
-        """The board at `point`, or None."""
+        """The node at `point`, or None."""
         reach = self.size_px + 4
         return next((n for n, place in self._points.items() if near(point, place, reach)), None)
 
@@ -162,7 +162,7 @@ class Picture(QWidget):
         self._text(painter, self.hint, QPointF(theme.GAP, theme.GAP), -1, look.dim)
         if self.groups:
             self._paint_split(painter)
-        if model.boards:
+        if model.nodes:
             self._paint_pc(painter)
             self._paint_legend(painter)
         for mark, place, left in self._moving_marks():
@@ -171,8 +171,8 @@ class Picture(QWidget):
         painter.setOpacity(1)
         self._parts.begin()
         for node, point in self._points.items():
-            if node in self.scene.boards:
-                self._paint_board(painter, self.scene.boards[node], point)
+            if node in self.scene.nodes:
+                self._paint_node(painter, self.scene.nodes[node], point)
         if self.past:
             painter.setPen(QPen(QColor(look.warn), 4))
             painter.setBrush(Qt.BrushStyle.NoBrush)
@@ -202,8 +202,8 @@ class Picture(QWidget):
         """Draw a dashed line between the groups, and above each group its count of live voters."""
         count = len(self.groups)
         wide = self.width() / count
-        voters = {node for node, board in self._model.boards.items() if board.votes}
-        live_voters = voters & {n for n, board in self.scene.boards.items() if board.shape != GONE}
+        voters = {node_id for node_id, node in self._model.nodes.items() if node.votes}
+        live_voters = voters & {n for n, node in self.scene.nodes.items() if node.shape != GONE}
         painter.setPen(QPen(QColor(look.bad), 6, Qt.PenStyle.DashLine))
         for number in range(1, count):
             x = number * wide
@@ -231,9 +231,9 @@ class Picture(QWidget):
             paint_sign(painter, name, at + QPointF(0, high / 2), look.mark_line)
             self._text(painter, name, at + QPointF(10, 0), -1, look.dim)
 
-    def _paint_board(self, painter, seen: SceneBoard, point: QPointF) -> None:
+    def _paint_node(self, painter, seen: SceneNode, point: QPointF) -> None:
         """The shape shows the role: a square with a crown is the leader, a triangle asks for votes,
-        a crossed-out board is silent."""
+        a crossed-out node is silent."""
         size, leads = self.size_px, seen.crowned
         painter.setPen(QPen(QColor(look.accent if leads else look.text), 3 if leads else 1.8))
         painter.setBrush(QColor(look.field))
@@ -257,15 +257,15 @@ class Picture(QWidget):
                 painter.drawLine(point - corner, point + corner)
         around = size + 9
         box = QRectF(point.x() - around, point.y() - around, 2 * around, 2 * around)
-        if seen.node == self.selected:
+        if seen.node_id == self.selected:
             painter.setPen(QPen(QColor(look.accent), 1.6, Qt.PenStyle.DashLine))
             painter.setBrush(Qt.BrushStyle.NoBrush)
             painter.drawRoundedRect(box, 12, 12)
         painter.setFont(self._font(size / 5, bold=True))
         painter.setPen(QColor(look.text))
-        painter.drawText(box, Qt.AlignmentFlag.AlignCenter, str(seen.node))
+        painter.drawText(box, Qt.AlignmentFlag.AlignCenter, str(seen.node_id))
         below = point + QPointF(0, size + 12)
-        if len(self.scene.boards) <= 9 or leads:
+        if len(self.scene.nodes) <= 9 or leads:
             colour = look.text if leads else look.dim
             high = self._text(painter, seen.word, below, 0, colour, True, bold=leads)
             below += QPointF(0, high)
@@ -273,7 +273,7 @@ class Picture(QWidget):
         self._parts.paint(painter, seen, below, self._room)
 
     def _paint_timer(self, painter, point, reach) -> None:
-        """Draw an arc for the time without a leader. When it is orange, the board may ask for
+        """Draw an arc for the time without a leader. When it is orange, the node may ask for
         votes."""
         waits = self.scene.waits
         if waits is None:
@@ -306,10 +306,10 @@ class Picture(QWidget):
         point = event.position()
         if self._parts.drag(point):
             return
-        node, mark = self.node_at(point), self.mark_at(point)
-        if node is not None:
-            board = self._model.boards.get(node)  # None: not heard yet
-            text = f"board {node}" + (f" runs {board.program}" if board and board.program else "")
+        node_id, mark = self.node_at(point), self.mark_at(point)
+        if node_id is not None:
+            node = self._model.nodes.get(node_id)  # None: not heard yet
+            text = f"node {node_id}" + (f" runs {node.program}" if node and node.program else "")
             text += "\nclick: choose it; right-click: open its menu"
         elif mark is not None:
             text = describe(mark) + "\nclick: show its fields"
@@ -320,5 +320,5 @@ class Picture(QWidget):
 
 def describe(mark) -> str:
     """A frame in words."""
-    target = member_name(mark.dst) if mark.dst else "all boards (nobody knows which received it)"
+    target = member_name(mark.dst) if mark.dst else "all nodes (nobody knows which received it)"
     return f"{TYPE_NAMES[mark.type]}: {member_name(mark.src)} → {target}, term {mark.term}"

@@ -1,4 +1,4 @@
-"""Sends a program to all boards if its file is dropped on the window. No Qt."""
+"""Sends a program to all nodes if its file is dropped on the window. No Qt."""
 
 from collections.abc import Callable
 
@@ -8,12 +8,12 @@ from raftnow.host_ui.client.programs import Push
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import STALE
 
-RUNS_MS = 1000  # after this time, the boards run the new program
+RUNS_MS = 1000  # after this time, the nodes run the new program
 
 
 class ProgramDrop:
     """`load(path, is_source)` returns (name, image, number) of a program, or raises ValueError.
-    Simulated boards get the source. `say(text)` shows the progress. Call `tick` regularly."""
+    Simulated nodes get the source. `say(text)` shows the progress. Call `tick` regularly."""
 
     def __init__(self, link: Link, load: Callable, say: Callable[[str], None]):
         self._link = link
@@ -22,22 +22,22 @@ class ProgramDrop:
         self._push = None
         self._name = ""
         self._number = 0
-        self._look_ms = None  # when to ask the boards what they run
+        self._look_ms = None  # when to ask the nodes what they run
 
     def take(self, path: str, model: Model) -> None:
-        """Send the program to the boards that are heard. Raises ValueError if it cannot run."""
+        """Send the program to the nodes that are heard. Raises ValueError if it cannot run."""
         self._name, image, self._number = self._load(
             path, self._link.client.subscription.state is not None
         )
-        boards = [board.node for board in model.boards.values() if not board.silent]
-        self._push = Push(self._link.client, self._number, image, boards)
-        self._say(f"sending {self._name} to {len(boards)} boards")
+        nodes = [node.node_id for node in model.nodes.values() if not node.silent]
+        self._push = Push(self._link.client, self._number, image, nodes)
+        self._say(f"sending {self._name} to {len(nodes)} nodes")
 
     def tick(self, now_ms: int) -> None:
         """Do what is due."""
         if self._look_ms is not None and now_ms >= self._look_ms:
             self._look_ms = None
-            for node in self._link.client.boards:
+            for node in self._link.client.nodes:
                 self._link.client.read(node, now_ms, STALE, PROGRAM)  # the model hears the answer
         leader = self._link.leader()
         if self._push is None or leader is None or not self._push.step(now_ms):

@@ -39,7 +39,7 @@ class Promises(Banner):
         wall_ms = self._player.history.wall_ms
         lines = [f"<b>✘ {alarm.property} is broken:</b> {escape(alarm.text)}"]
         lines += [
-            f"{clock_time(claim.source.at_ms + wall_ms)} &nbsp; <b>board {claim.node}</b>"
+            f"{clock_time(claim.source.at_ms + wall_ms)} &nbsp; <b>node {claim.node}</b>"
             f" {escape(claim.text)} &nbsp; ({escape(claim.frame)})"
             for claim in (alarm.one, alarm.other)
         ]

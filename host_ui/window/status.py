@@ -1,4 +1,4 @@
-"""Finds problems between the boards and this PC, and of their programs. No Qt."""
+"""Finds problems between the nodes and this PC, and of their programs. No Qt."""
 
 from collections import deque
 
@@ -11,7 +11,7 @@ LOSS_S, LOSS_MAX = 5, 0.2  # share of frames that may be lost within LOSS_S
 
 
 class Status:
-    """Watches `link`. Call `tick` regularly. `simulated`: true if the boards run on this PC."""
+    """Watches `link`. Call `tick` regularly. `simulated`: true if the nodes run on this PC."""
 
     def __init__(self, link: Link, simulated=None):
         self._link = link
@@ -19,18 +19,18 @@ class Status:
         # Each second: (sent, missed, lost datagrams, refused).
         self._counts = deque([(0, 0, 0, 0)], maxlen=1 + LOSS_S)
         self._due_ms = 0
-        self._complaint = ""  # a problem of a board's program
+        self._complaint = ""  # a problem of a node's program
 
     def tick(self, model: Model, now_ms: int) -> None:
         """Count what was heard."""
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + 1000
-            boards, client = model.boards.values(), self._link.client
-            missed = sum(board.missed for board in boards)
-            sent = missed + sum(board.frames for board in boards)
+            nodes, client = model.nodes.values(), self._link.client
+            missed = sum(node.missed for node in nodes)
+            sent = missed + sum(node.frames for node in nodes)
             subscription = client.subscription
             self._counts.append((sent, missed, subscription.lost, subscription.refused))
-            failed = min(complaint_texts({b.node: b.complaint for b in boards}), default="")
+            failed = min(complaint_texts({b.node_id: b.complaint for b in nodes}), default="")
             self._complaint = failed[:1].upper() + failed[1:]
 
     def trouble(self) -> str:
@@ -39,17 +39,17 @@ class Status:
         if unheard:
             return unheard[0].upper() + unheard[1:]
         if client.other_versions:
-            spoken = [f"board {n} speaks version {v}" for n, v in client.other_versions.items()]
+            spoken = [f"node {n} speaks version {v}" for n, v in client.other_versions.items()]
             return f"{', '.join(spoken)} of the protocol, this PC {VERSION}: update the older one."
         first, last = self._counts[0], self._counts[-1]
         sent, missed, datagrams, refused = (b - a for a, b in zip(first, last, strict=True))
         if refused:
             return f"The collector refused frames of this PC: {client.subscription.refusal}"
         if len(self._counts) > LOSS_S and missed > LOSS_MAX * max(1, sent):
-            what = f"{100 * missed / sent:.0f} % of the boards' frames are lost. "
+            what = f"{100 * missed / sent:.0f} % of the nodes' frames are lost. "
             if self._simulated:
-                return what + "This PC is too busy for so many boards: close other programs."
+                return what + "This PC is too busy for so many nodes: close other programs."
             if datagrams:
                 return what + "The network between the collector and this PC loses them."
-            return what + "Move the collector closer to the boards."
+            return what + "Move the collector closer to the nodes."
         return self._complaint

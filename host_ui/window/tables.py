@@ -1,4 +1,4 @@
-"""The tables of the boards, their databases and their logs."""
+"""The tables of the nodes, their databases and their logs."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,15 +14,15 @@ from PyQt6.QtWidgets import (
 
 from raftnow.host_ui.client.database import entry_text, place_text, shortened, value_text
 from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.model.board_state import ROLE_SIGNS, BoardState
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import ROLE_SIGNS, NodeState
 from raftnow.host_ui.window import theme
 from raftnow.host_ui.window.qt import not_null
 from raftnow.host_ui.window.theme import look
 from raftnow.raft.message import NOBODY
 
 FRESH_MS = 1500  # how long a changed value is highlighted
-WORDS_MAX = 6  # with more boards, columns are narrow, and show signs instead of words
+WORDS_MAX = 6  # with more nodes, columns are narrow, and show signs instead of words
 ENTRIES_MAX = 60  # of a log: only the newest are shown
 UNKNOWN = "·"  # not known
 NOTHING = "–"  # known to be empty
@@ -119,44 +119,44 @@ class Table(QTableWidget):
 
 
 def heads(model: Model) -> list[str]:
-    """The heads of the columns, one for each board."""
-    nodes, leader = model.nodes(), model.leader()
+    """The heads of the columns, one for each node."""
+    nodes, leader = model.node_ids(), model.leader()
     if len(nodes) > WORDS_MAX:
         return [str(node) for node in nodes]
-    return [f"{'♛ ' if node == leader else ''}board {node}" for node in nodes]
+    return [f"{'♛ ' if node == leader else ''}node {node}" for node in nodes]
 
 
-# Boards.
+# Nodes.
 
 
-def _role(board: BoardState) -> str | None:
-    if board.silent:
+def _role(node: NodeState) -> str | None:
+    if node.silent:
         return "✕ silent"
-    return board.role_name and f"{ROLE_SIGNS[board.role_name]} {board.role_name}"
+    return node.role_name and f"{ROLE_SIGNS[node.role_name]} {node.role_name}"
 
 
-def _loss(board: BoardState) -> str:
-    return f"{100 * board.missed / max(1, board.frames + board.missed):.0f}"
+def _loss(node: NodeState) -> str:
+    return f"{100 * node.missed / max(1, node.frames + node.missed):.0f}"
 
 
-def _flash(board: BoardState) -> str | None:
-    return str(board.wear["years"] or "1000+") if board.wear else None
+def _flash(node: NodeState) -> str | None:
+    return str(node.wear["years"] or "1000+") if node.wear else None
 
 
-def _up(board: BoardState) -> str | None:
-    if board.uptime_s is None:
+def _up(node: NodeState) -> str | None:
+    if node.uptime_s is None:
         return None
-    minutes, seconds = divmod(board.uptime_s, 60)
+    minutes, seconds = divmod(node.uptime_s, 60)
     return f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
 
 
-def _program(board: BoardState) -> str | None:
-    if board.percent is not None:
-        return f"next: {board.percent} %"
-    return board.complaint or (NOTHING if board.program == "" else board.program)
+def _program(node: NodeState) -> str | None:
+    if node.percent is not None:
+        return f"next: {node.percent} %"
+    return node.complaint or (NOTHING if node.program == "" else node.program)
 
 
-# (label, tooltip, function that reads it from a BoardState)
+# (label, tooltip, function that reads it from a NodeState)
 FACTS = (
     (
         "role",
@@ -167,10 +167,10 @@ FACTS = (
     ("term", "Each election begins a new term. A term has at most one leader.", lambda b: b.term),
     (
         "voted for",
-        "A board has one vote in each term, and saves it on flash.",
+        "A node has one vote in each term, and saves it on flash.",
         lambda b: NOTHING if b.vote == NOBODY else b.vote,
     ),
-    ("last entry", "The number of the last entry in the board's log.", lambda b: b.last_index),
+    ("last entry", "The number of the last entry in the node's log.", lambda b: b.last_index),
     (
         "on flash",
         "The entries up to this one are on flash, and survive a power cut.",
@@ -183,104 +183,106 @@ FACTS = (
     ),
     (
         "applied",
-        "The entries up to this one are in the board's database.",
+        "The entries up to this one are in the node's database.",
         lambda b: b.applied_index,
     ),
     (
         "signal, dBm",
-        "How well the board receives the leader: -40 dBm is very good, -85 dBm is very weak.",
+        "How well the node receives the leader: -40 dBm is very good, -85 dBm is very weak.",
         lambda b: b.leader_rssi,
     ),
-    ("lost, %", "How many of the board's frames did not reach this PC.", _loss),
-    ("memory, KiB", "Free memory of the board.", lambda b: b.heap and b.heap // 1024),
-    ("flash, years", "How long the flash will last if the board writes as much as now.", _flash),
-    ("running for", "Time since the board started, h:mm:ss.", _up),
+    ("lost, %", "How many of the node's frames did not reach this PC.", _loss),
+    ("memory, KiB", "Free memory of the node.", lambda b: b.heap and b.heap // 1024),
+    ("flash, years", "How long the flash will last if the node writes as much as now.", _flash),
+    ("running for", "Time since the node started, h:mm:ss.", _up),
     (
         "program",
-        "The program on the board, or its error, or how much of the next program has arrived.",
+        "The program on the node, or its error, or how much of the next program has arrived.",
         _program,
     ),
 )
 
 
-def of_boards(model: Model) -> list[Line]:
-    """A row for each fact, a column for each board."""
+def of_nodes(model: Model) -> list[Line]:
+    """A row for each fact, a column for each node."""
     return [
-        Line(name, tip, [_fact(model, model.boards[n], tip, read) for n in model.nodes()])
+        Line(name, tip, [_fact(model, model.nodes[n], tip, read) for n in model.node_ids()])
         for name, tip, read in FACTS
     ]
 
 
-def _fact(model, board, tip, read) -> Cell:
-    value = read(board)
+def _fact(model, node, tip, read) -> Cell:
+    value = read(node)
     text = UNKNOWN if value is None else str(value)
-    if read is _role and len(model.boards) > WORDS_MAX:
+    if read is _role and len(model.nodes) > WORDS_MAX:
         text = text[0]
     short = text if read is _role else shortened(text, 12)
-    return Cell(short, tip if short == text else text, "dim" if board.silent else "text")
+    return Cell(short, tip if short == text else text, "dim" if node.silent else "text")
 
 
 # Databases.
 
 
 def of_databases(model: Model, now_ms: float) -> list[Line]:
-    """A row for each place, a column for each board. A value that differs from the newest database
+    """A row for each place, a column for each node. A value that differs from the newest database
     has a sign and a colour."""
     newest = model.reference()
     places = model.places()
     if not places:
-        why = "The database is empty." if newest else "No board has sent its database yet."
-        return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.boards))]
+        why = "The database is empty." if newest else "No node has sent its database yet."
+        return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
     lines = []
     for place in places:
-        cells = [_held(model, model.boards[node], place, newest, now_ms) for node in model.nodes()]
+        cells = [
+            _held(model, model.nodes[node], place, newest, now_ms) for node in model.node_ids()
+        ]
         name = shortened(printable(str(place)))
         lines.append(Line(name, f"{place_text(place)}; click to change", cells))
     return lines
 
 
-def _held(model, board, place, newest, now_ms) -> Cell:
-    if board.database is None:
-        return Cell(UNKNOWN, "this board has not sent its database yet", "dim", "field")
-    value = board.database.get(place)
+def _held(model, node, place, newest, now_ms) -> Cell:
+    if node.database is None:
+        return Cell(UNKNOWN, "this node has not sent its database yet", "dim", "field")
+    value = node.database.get(place)
     text = NOTHING if value is None else printable(str(value))
-    tip = f"{value_text(value)}, after entry {board.values_index}"
+    tip = f"{value_text(value)}, after entry {node.values_index}"
     if not isinstance(value, int):
-        text = shortened(text, LETTERS_MAX if len(model.boards) <= WORDS_MAX else LETTERS_MAX // 2)
-    ground = "fresh" if now_ms - board.changed_ms.get(place, -FRESH_MS) < FRESH_MS else "field"
-    if model.differs(board.node, place, newest[1]):
+        text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
+    ground = "fresh" if now_ms - node.changed_ms.get(place, -FRESH_MS) < FRESH_MS else "field"
+    if model.differs(node.node_id, place, newest[1]):
         text, ground = f"≠ {text}", "differs"
         tip += f"; the newest database, after {newest[0]}, has {value_text(newest[1].get(place))}"
-    return Cell(text, tip, "dim" if board.silent or board.outdated else "text", ground)
+    return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
 
 
 # Logs, as in Figure 6 of the Raft paper.
 
 
 def of_logs(model: Model) -> tuple[list[str], list[Line]]:
-    """(the indexes, a row for each board with the term of each entry). A background colour means
+    """(the indexes, a row for each node with the term of each entry). A background colour means
     committed, brackets not yet committed, ✕ replaced by another entry, underlined on flash."""
-    logs = [board.log for board in model.boards.values() if board.log]
+    logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
     first = max(1, min((max(log.first, 1) for log in logs), default=1), last - ENTRIES_MAX + 1)
     indexes = range(first, last + 1)
     tip = "The term of each entry. Coloured: committed. (In brackets): not yet. ✕: replaced."
     tip += "\nUnderlined: on flash."
-    names = [f"♛ {n}" if n == model.leader() else str(n) for n in model.nodes()]
+    names = [f"♛ {n}" if n == model.leader() else str(n) for n in model.node_ids()]
     lines = [
-        Line(name, tip, [_entry(model, model.boards[node], index) for index in indexes])
-        for name, node in zip(names, model.nodes(), strict=True)
+        Line(name, tip, [_entry(model, model.nodes[node_id], index) for index in indexes])
+        for name, node_id in zip(names, model.node_ids(), strict=True)
     ]
     return [str(index) for index in indexes], lines
 
 
-def _entry(model, board, index) -> Cell:
-    if board.log is None or not max(1, board.log.first) <= index <= board.log.last:
+def _entry(model, node, index) -> Cell:
+    if node.log is None or not max(1, node.log.first) <= index <= node.log.last:
         return Cell("")
-    term = board.log.term_at(index)
+    term = node.log.term_at(index)
     entry = model.entry(index, term)
     what = f"entry {index} of term {term}" + (f": {entry_text(*entry)}" if entry else "")
-    on_flash = board.durable_index is not None and index <= board.durable_index
+    on_flash = node.durable_index is not None and index <= node.durable_index
     if model.is_committed(index, term):
         return Cell(str(term), f"{what}\ncommitted", "text", term, on_flash)
     if model.is_overruled(index, term):

@@ -126,7 +126,7 @@ def apply(theme: Theme) -> None:
 
 
 def plain(text: str) -> str:
-    """`text` for a label or a tooltip, never read as HTML. Else a text from a board could make Qt
+    """`text` for a label or a tooltip, never read as HTML. Else a text from a node could make Qt
     load files."""
     # QtGui adds these two functions to Qt when it is imported, and the stubs do not know that.
     if not Qt.mightBeRichText(text):  # pyright: ignore[reportAttributeAccessIssue]

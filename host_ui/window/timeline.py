@@ -1,4 +1,4 @@
-"""The timeline: a line for each board with its roles, and buttons to move in time."""
+"""The timeline: a line for each node with its roles, and buttons to move in time."""
 
 from collections.abc import Iterator
 
@@ -22,7 +22,7 @@ MARKED = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # {event with a dot: its 
 
 
 class Lanes(QWidget):
-    """The roles of the boards in the history of `player`. The mouse wheel, or the keys up and down,
+    """The roles of the nodes in the history of `player`. The mouse wheel, or the keys up and down,
     show more or less time. The signal `moved(ms)` is sent when the user clicks a moment."""
 
     moved = pyqtSignal(object)
@@ -70,7 +70,7 @@ class Lanes(QWidget):
         return place * high, min(high, 26.0)
 
     def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
-        """Yield (from ms, to ms, role, term) for the lane of a board."""
+        """Yield (from ms, to ms, role, term) for the lane of a node."""
         lane, (first_ms, last_ms) = list(self._roles.lanes[node]), self._window()
         ends = [change[0] for change in lane[1:]] + [max(last_ms, lane[-1][0])]
         for (start_ms, role, term), end_ms in zip(lane, ends, strict=True):
@@ -164,7 +164,7 @@ class Lanes(QWidget):
             if top <= point.y() < top + high:
                 for start_ms, end_ms, role, term in self.segments(node):
                     if start_ms <= at_ms <= end_ms:
-                        lines.append(f"board {node}: {_described(role, term)}")
+                        lines.append(f"node {node}: {_described(role, term)}")
         near = [e for e in self._events() if abs(self.x_of(e.at_ms) - point.x()) < NEAR_PX]
         return "\n".join([*lines, *(event.text for event in near[:8])])
 

@@ -9,7 +9,7 @@ from raftnow.raft.message import FOLLOWER
 
 SETTLES_MS = 400  # after an election: several heartbeats
 Write = Callable[[int | None, int], None]
-NO_LEADER = "There is no leader yet. More than half of the boards must be on and hear each other."
+NO_LEADER = "There is no leader yet. More than half of the nodes must be on and hear each other."
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class Step:
 class Tour:
     """Goes through STEPS. `model`: the state of the cluster.
 
-    `write(node, value)` changes the database through a board (None: any). `faults` has order("kill
+    `write(node, value)` changes the database through a node (None: any). `faults` has order("kill
     3"), order("start 3"), part(groups of nodes) and heal(); None: the user has to do it. `moral`
     explains what has happened. `step` is None at the end.
     """
@@ -79,7 +79,7 @@ class Tour:
                 yield from step(self)
 
     def _offered(self, text, seen, offer, do):
-        """A step in which boards are switched off or split. Only simulated boards get the button,
+        """A step in which nodes are switched off or split. Only simulated nodes get the button,
         which calls `do(faults)`."""
         if not self._faults:
             return Step(text, seen)
@@ -94,27 +94,27 @@ class Tour:
         return max((event.at_ms for event in self.model.events if event.kind == ROLE), default=0)
 
     def _is_replaced(self, old, term):
-        """True if another board than `old`, the leader of `term`, has led for SETTLES_MS."""
+        """True if another node than `old`, the leader of `term`, has led for SETTLES_MS."""
         is_new = self.model.leader() not in (None, old) and self.model.term > term
         return is_new and self.now_ms - self._elected_ms() > SETTLES_MS
 
     def _speaks(self, old):
-        return self.model.boards[old].heard_ms > self._elected_ms()
+        return self.model.nodes[old].heard_ms > self._elected_ms()
 
-    def _has_all(self, board):
-        return (board.applied_index or 0) >= (self.model.commit_index or 0)
+    def _has_all(self, node):
+        return (node.applied_index or 0) >= (self.model.commit_index or 0)
 
     # The steps.
 
     def _a_leader_is_elected(self):
         yield Step(
-            "Each board waits for a leader, for a random time of 150 to 300 ms. The first board"
+            "Each node waits for a leader, for a random time of 150 to 300 ms. The first node"
             " that has waited long enough asks the others for their votes.",
             self._is_led,
         )
         yield (
-            f"Board {self.model.leader()} got the votes of a majority. It has the crown now, and"
-            f" leads term {self.model.term}. As long as the other boards hear its heartbeats, they"
+            f"Node {self.model.leader()} got the votes of a majority. It has the crown now, and"
+            f" leads term {self.model.term}. As long as the other nodes hear its heartbeats, they"
             " do not ask for votes."
         )
 
@@ -127,8 +127,8 @@ class Tour:
             lambda: self._write(model.leader(), 34),
         )
         yield (
-            f"Board {model.leader()} wrote the change to its log and sent it to all boards. When a"
-            " majority had it on flash, it was committed. Then every board put it into its"
+            f"Node {model.leader()} wrote the change to its log and sent it to all nodes. When a"
+            " majority had it on flash, it was committed. Then every node put it into its"
             " database."
         )
 
@@ -136,34 +136,34 @@ class Tour:
         leader, term = self.model.leader(), self.model.term
         self._dead = leader
         yield self._offered(
-            f"Right-click board {leader} and choose Kill. Which board will lead next?",
+            f"Right-click node {leader} and choose Kill. Which node will lead next?",
             lambda: self._is_replaced(leader, term) and not self._speaks(leader),
-            f"Kill board {leader}",
+            f"Kill node {leader}",
             lambda faults: faults.order(f"kill {leader}"),
         )
         yield (
-            f"The others no longer heard board {leader}. One of them asked for votes, and now board"
-            f" {self.model.leader()} leads term {self.model.term}. Only a board with all committed"
+            f"The others no longer heard node {leader}. One of them asked for votes, and now node"
+            f" {self.model.leader()} leads term {self.model.term}. Only a node with all committed"
             " changes can win, so no change is lost."
         )
 
     def _it_comes_back(self):
-        dead = None if self._dead is None else self.model.boards.get(self._dead)
-        if dead is None or self._speaks(dead.node):
+        dead = None if self._dead is None else self.model.nodes.get(self._dead)
+        if dead is None or self._speaks(dead.node_id):
             return  # the user has skipped the step before
         yield self._offered(
-            "Right-click the dead board and choose Start again.",
+            "Right-click the dead node and choose Start again.",
             lambda: not dead.silent and dead.role == FOLLOWER and self._has_all(dead),
-            f"Start board {dead.node}",
-            lambda faults: faults.order(f"start {dead.node}"),
+            f"Start node {dead.node_id}",
+            lambda faults: faults.order(f"start {dead.node_id}"),
         )
         yield "It heard the new leader, follows it, and got all changes that it had missed."
 
     def _the_cluster_is_split(self):
-        leader, term, nodes = self.model.leader(), self.model.term, self.model.nodes()
+        leader, term, nodes = self.model.leader(), self.model.term, self.model.node_ids()
         assert leader is not None  # see _tell
         others = [node for node in nodes if node != leader]
-        # The leader gets so few boards that the others are a majority. The first ids are voters.
+        # The leader gets so few nodes that the others are a majority. The first ids are voters.
         rest = len(others) - max(0, len(others) // 2 - 1)
         minority = [leader, *others[rest:]]
 
@@ -173,21 +173,21 @@ class Tour:
             self._write(leader, 99)
 
         yield self._offered(
-            f"Right-click board {leader} and choose Split off. Do the same with one more board. Can"
-            f" board {leader} still commit a change?",
+            f"Right-click node {leader} and choose Split off. Do the same with one more node. Can"
+            f" node {leader} still commit a change?",
             lambda: (
                 self._is_replaced(leader, term)
                 and self._speaks(leader)
-                and (self.model.boards[leader].term or 0) < (self.model.term or 0)
+                and (self.model.nodes[leader].term or 0) < (self.model.term or 0)
             ),
-            "Split the boards",
+            "Split the nodes",
             cut,
         )
-        few = f"Board {leader} and the boards on its side"
+        few = f"Node {leader} and the nodes on its side"
         if self.is_done:
-            few = "Boards " + " and ".join(map(str, sorted(minority)))
+            few = "Nodes " + " and ".join(map(str, sorted(minority)))
         yield (
-            f"No. {few} are too few. The other side has a majority. It elected board"
+            f"No. {few} are too few. The other side has a majority. It elected node"
             f" {self.model.leader()}, and goes on. Two sides cannot both have a majority, so they"
             " cannot both commit."
         )
@@ -196,14 +196,14 @@ class Tour:
         model = self.model
 
         def are_equal():
-            heard = [board for board in model.boards.values() if not board.silent]
+            heard = [node for node in model.nodes.values() if not node.silent]
             return self._is_led() and all(
-                board.term == model.term and (board.node == model.leader() or self._has_all(board))
-                for board in heard
+                node.term == model.term and (node.node_id == model.leader() or self._has_all(node))
+                for node in heard
             )
 
         yield self._offered(
-            "Let all boards hear each other again: press B.",
+            "Let all nodes hear each other again: press B.",
             are_equal,
             "End the split",
             lambda faults: faults.heal(),
@@ -221,5 +221,5 @@ STEPS = {
     "The leader dies": Tour._the_leader_dies,
     "It comes back": Tour._it_comes_back,
     "The cluster is split": Tour._the_cluster_is_split,
-    "The boards hear each other again": Tour._the_split_ends,
+    "The nodes hear each other again": Tour._the_split_ends,
 }

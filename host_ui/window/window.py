@@ -40,11 +40,11 @@ from PyQt6.QtWidgets import (
 
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.simulated import SimulatedBoards
-from raftnow.host_ui.model.board_state import counted
+from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.host_ui.model.events import Event, Mark
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import counted
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import SUFFIX, Recording, RecordingError, Writer
 from raftnow.host_ui.model.timeline import History, Live, Replay
@@ -54,7 +54,7 @@ from raftnow.host_ui.window.docks import Docks, is_seen
 from raftnow.host_ui.window.events import KINDS, Events, Frames, clock_time, news
 from raftnow.host_ui.window.faults import Faults
 from raftnow.host_ui.window.form import Form
-from raftnow.host_ui.window.keys import BOARD, FILE, HELP, LESSON, MENUS, TIME, VIEW, Row, sheet
+from raftnow.host_ui.window.keys import FILE, HELP, LESSON, MENUS, NODE, TIME, VIEW, Row, sheet
 from raftnow.host_ui.window.lesson_banner import LessonBanner
 from raftnow.host_ui.window.menu import Menu
 from raftnow.host_ui.window.picture import Picture
@@ -70,7 +70,7 @@ from raftnow.host_ui.window.tour_banner import TourBanner
 FRAME_MS = 25
 TEXT_MS = 100  # texts and tables change less often than the picture
 OPENING_MS = 1500  # no error message before that
-SLOW = 0.1  # slow motion: seconds of the boards in one of ours
+SLOW = 0.1  # slow motion: seconds of the nodes in one of ours
 READ_S = 0.008  # how long to read in a recording for each picture
 SIZE = 1366, 820  # px, if the screen is large enough
 FRAME = 4, 48  # px for borders and title bar, as their real size is known too late
@@ -89,7 +89,7 @@ class Window(QMainWindow):
 
     `look`: None: light or dark as the system. `recordings`: the folder for recordings of alarms.
     `preferences`: what a person chose before. `simulated`: a
-    host_ui.client.simulated.SimulatedBoards. `greets`: a first-time user gets the tour.
+    host_ui.client.simulated.SimulationControl. `greets`: a first-time user gets the tour.
     `perform(name)` plays a story and returns its History; None: there are no lessons. `load`
     compiles a program that is dropped on the window (program_drop.ProgramDrop). `lesson`: the name
     of the one in `replay`.
@@ -123,7 +123,7 @@ class Window(QMainWindow):
         self.recordings = pathlib.Path(recordings)
         self._is_alarm_kept = False
         self.preferences = preferences or Preferences()
-        self._simulated = simulated or link and SimulatedBoards(link)
+        self._simulated = simulated or link and SimulationControl(link)
         self._status = None if link is None else Status(link, self._simulated)
         self._perform = perform
         self._drop = None if link is None or load is None else ProgramDrop(link, load, self._say)
@@ -148,7 +148,7 @@ class Window(QMainWindow):
         if replay is not None:
             self.picture.hint = ""
             self.docks.docks["database"].setHidden(bool(lesson))
-            for name in ("boards", "logs") if lesson else ("timeline",):
+            for name in ("nodes", "logs") if lesson else ("timeline",):
                 self.docks.show(name)
             if lesson:
                 self.docks.pull_out("logs")
@@ -182,9 +182,9 @@ class Window(QMainWindow):
         self.faults = Faults(self, self._simulated)
         self.promises = Promises(self.player, self._hold_at, self._explain)
         self.trouble = Banner("trouble")
-        self.database = Table("databases of the boards")
-        self.boards = Table("what is known of the boards")
-        self.logs = Table("logs of the boards", QHeaderView.ResizeMode.ResizeToContents)
+        self.database = Table("databases of the nodes")
+        self.nodes = Table("what is known of the nodes")
+        self.logs = Table("logs of the nodes", QHeaderView.ResizeMode.ResizeToContents)
         self.events = Events(wall_ms)
         self.frames = Frames(self.history)
         if lesson:
@@ -217,17 +217,17 @@ class Window(QMainWindow):
             Row("next", TIME, "&Next event", "N", player.jump),
             Row("slower", TIME, "&Slower", "[", lambda: player.change_speed(-1)),
             Row("faster", TIME, "F&aster", "]", lambda: player.change_speed(1)),
-            Row("slow", TIME, "Boards in slow &motion", "S", lambda: self._run_boards_at(SLOW)),
-            Row("still", TIME, "Stop the boards' &time", "Shift+S", lambda: self._run_boards_at(0)),
+            Row("slow", TIME, "Nodes in slow &motion", "S", lambda: self._run_nodes_at(SLOW)),
+            Row("still", TIME, "Stop the nodes' &time", "Shift+S", lambda: self._run_nodes_at(0)),
             Row("first", TIME, "To the be&ginning", "Home", lambda: player.go(0)),
             Row("live", TIME, "To the &end", "End", player.go_live),
-            Row("power", BOARD, "Kill", "K", lambda: faults.offered("power")),
-            Row("split", BOARD, "Split off", "P", lambda: faults.offered("split")),
-            Row("stall", BOARD, "Pause for 2 s", "U", lambda: faults.offered("stall")),
-            Row("lead", BOARD, "Make it leader", "L", lambda: faults.offered("lead")),
-            Row("fault", BOARD, "Other faults…", "O", faults.ask),
-            Row("press", "", "Press the button of the chosen board", "T", self._press),
-            Row("menu", "", "The menu of the chosen board", "Menu; Shift+F10", self._menu),
+            Row("power", NODE, "Kill", "K", lambda: faults.offered("power")),
+            Row("split", NODE, "Split off", "P", lambda: faults.offered("split")),
+            Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.offered("stall")),
+            Row("lead", NODE, "Make it leader", "L", lambda: faults.offered("lead")),
+            Row("fault", NODE, "Other faults…", "O", faults.ask),
+            Row("press", "", "Press the button of the chosen node", "T", self._press),
+            Row("menu", "", "The menu of the chosen node", "Menu; Shift+F10", self._menu),
             Row("heal", "", "End all faults", "B", faults.heal),
             Row("write", "", "Change the database", "W", self._to_form),
             Row("tour", HELP, "&Tour", "F2", self._tour),
@@ -260,7 +260,7 @@ class Window(QMainWindow):
             self.addAction(action)
         if self.link is None:
             others = [self.actions_by_name[name] for name in ("tour", "slow", "still", "press")]
-            for action in (*self.menus[BOARD].actions(), *others):
+            for action in (*self.menus[NODE].actions(), *others):
                 action.setEnabled(False)
         if self._perform is not None:
             for number, (name, title) in enumerate(LESSONS.items(), 1):
@@ -294,7 +294,7 @@ class Window(QMainWindow):
         if self.form is not None:
             below.addWidget(self.form)
         below.addStretch(1)
-        panels = {name: getattr(self, name) for name in ("boards", "logs", "events", "frames")}
+        panels = {name: getattr(self, name) for name in ("nodes", "logs", "events", "frames")}
         panels |= {"database": databases, "timeline": self.timeline}
         # A lesson always begins with the same panels.
         is_lesson = isinstance(self.guide, LessonBanner)
@@ -312,7 +312,7 @@ class Window(QMainWindow):
         self.setStatusBar(bar)
 
     def _connect(self) -> None:
-        self.menus[BOARD].aboutToShow.connect(lambda: self.faults.entitle(self.actions_by_name))
+        self.menus[NODE].aboutToShow.connect(lambda: self.faults.entitle(self.actions_by_name))
         self.picture.picked.connect(self.select)
         self.picture.menu_wanted.connect(self._menu)
         self.picture.mark_picked.connect(self._to_frame)
@@ -320,7 +320,7 @@ class Window(QMainWindow):
             self.picture.touched.connect(
                 lambda *how: self._simulated and self._simulated.turn(*how)
             )
-        self.boards.chosen.connect(lambda _, column: self.select(self.model.nodes()[column]))
+        self.nodes.chosen.connect(lambda _, column: self.select(self.model.node_ids()[column]))
         self.database.chosen.connect(self._to_cell)
         self.logs.chosen.connect(self._to_entry)
         self.events.chosen.connect(self._to_event)
@@ -368,8 +368,8 @@ class Window(QMainWindow):
             self._is_read = self.history.read(READ_S)
         self.player.advance(now_ms)
         state = self.link.client.subscription.state if self.link and self.player.live else None
-        self.picture.show_moment(self.player.model, self.player.at_ms, state and state.boards)
-        if clock_ms() >= self._text_due_ms:  # also while the boards' time stands still
+        self.picture.show_moment(self.player.model, self.player.at_ms, state and state.nodes)
+        if clock_ms() >= self._text_due_ms:  # also while the nodes' time stands still
             self._text_due_ms = clock_ms() + TEXT_MS
             self._show_texts(now_ms)
 
@@ -408,8 +408,8 @@ class Window(QMainWindow):
         heads = tables.heads(model)
         if is_seen(self.database):
             self.database.show_lines(heads, tables.of_databases(model, player.at_ms))
-        if is_seen(self.boards):
-            self.boards.show_lines(heads, tables.of_boards(model))
+        if is_seen(self.nodes):
+            self.nodes.show_lines(heads, tables.of_nodes(model))
         if is_seen(self.logs) and self.logs.show_lines(*tables.of_logs(model)):
             self.logs.scrollToItem(self.logs.item(0, self.logs.columnCount() - 1))
         if is_seen(self.events):
@@ -421,15 +421,15 @@ class Window(QMainWindow):
         self.docks.fit()
 
     def _state(self, model: Model) -> str:
-        """Who leads, and how many boards are heard."""
-        heard = sum(not self.picture.is_gone(board) for board in model.boards.values())
+        """Who leads, and how many nodes are heard."""
+        heard = sum(not self.picture.is_gone(node) for node in model.nodes.values())
         leader = model.leader()
-        who = "no leader" if leader is None else f"♛ board {leader} leads term {model.term}"
+        who = "no leader" if leader is None else f"♛ node {leader} leads term {model.term}"
         state = self.link and self.link.client.subscription.state
         speed = "" if not state or state.speed == 1 else "  ·  slow motion"
         if state and not state.speed:
             speed = "  ·  time is stopped"
-        return f"{who}  ·  {counted(heard, len(model.boards))} heard{speed}"
+        return f"{who}  ·  {counted(heard, len(model.nodes))} heard{speed}"
 
     def _line(self, event: Event) -> str:
         at = clock_time(event.at_ms + self.history.wall_ms)[:-4]
@@ -438,36 +438,36 @@ class Window(QMainWindow):
     # Actions of the user.
 
     def select(self, node: int | None) -> None:
-        """Choose board `node` for the menu Board."""
-        if node is not None and node in self.model.boards:
+        """Choose node `node` for the menu Node."""
+        if node is not None and node in self.model.nodes:
             self.picture.select(node)
 
     def _menu(self, where: QPoint | None = None) -> None:
-        """Open the menu for the chosen board."""
+        """Open the menu for the chosen node."""
         if self.player.live:
             middle = self.picture.mapToGlobal(self.picture.rect().center())
-            self.menus[BOARD].popup(where or middle)
+            self.menus[NODE].popup(where or middle)
 
     def _pause(self) -> None:
         self.player.toggle()
         self._show_time()
 
-    def _run_boards_at(self, speed: float) -> None:
-        """Set the speed of the simulated boards' time. If it has this speed already, go back to
+    def _run_nodes_at(self, speed: float) -> None:
+        """Set the speed of the simulated nodes' time. If it has this speed already, go back to
         normal."""
         state = self.link and self.link.client.subscription.state
         if state is None or self._simulated is None:
-            self.complain("Only simulated boards can be slowed down or stopped.")
+            self.complain("Only simulated nodes can be slowed down or stopped.")
         else:
             self._simulated.run_at(1 if state.speed == speed else speed)
 
     def _press(self) -> None:
-        """Press the first button of the chosen board, or else of the leader."""
+        """Press the first button of the chosen node, or else of the leader."""
         node = self.faults.node
-        seen = None if node is None else self.picture.scene.boards.get(node)
+        seen = None if node is None else self.picture.scene.nodes.get(node)
         buttons = [part["pin"] for part in seen.parts if part["kind"] == "button"] if seen else []
         if not buttons:
-            self.complain("This board has no button: choose another one.")
+            self.complain("This node has no button: choose another one.")
         for value in (1, 0) if buttons else ():
             self.picture.touched.emit(node, buttons[0], value)
 
@@ -526,7 +526,7 @@ class Window(QMainWindow):
         self._tell("raftnow", theme.plain(text))
 
     def _tell(self, title: str, text: str) -> None:
-        """Show a message. The window goes on behind it, as the boards do."""
+        """Show a message. The window goes on behind it, as the nodes do."""
         box = QMessageBox(self)
         box.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
         box.setWindowTitle(title)
@@ -580,7 +580,7 @@ class Window(QMainWindow):
             (self.form.value if self.form.place.text() else self.form.place).setFocus()
 
     def _to_cell(self, row: int, column: int) -> None:
-        self.select(self.model.nodes()[column])
+        self.select(self.model.node_ids()[column])
         places = self.model.places()
         if 0 <= row < len(places) and self.form is not None and self.form.isEnabled():
             self.form.fill(places[row])
@@ -618,7 +618,7 @@ class Window(QMainWindow):
             event.acceptProposedAction()
 
     def dropEvent(self, event: QDropEvent) -> None:
-        """Send the dropped program to all boards."""
+        """Send the dropped program to all nodes."""
         assert self._drop is not None  # else the window accepts no drops
         try:
             self._drop.take(not_null(event.mimeData()).urls()[0].toLocalFile(), self.history.model)
@@ -636,7 +636,7 @@ class Window(QMainWindow):
 
 SIGNS = (
     "<p>Square with a crown: the leader. Circle: a follower. Triangle: asks for votes."
-    "<br>Crossed out: silent. The arc around a board shows how long it has heard no leader.</p>"
-    "<p>Each mark is one radio frame, in slow motion. A frame to all boards fades on its way,"
-    "<br>because nobody knows which boards received it.</p>"
+    "<br>Crossed out: silent. The arc around a node shows how long it has heard no leader.</p>"
+    "<p>Each mark is one radio frame, in slow motion. A frame to all nodes fades on its way,"
+    "<br>because nobody knows which nodes received it.</p>"
 )

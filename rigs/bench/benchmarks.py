@@ -8,19 +8,19 @@ from raftnow.raft.message import ACK, APPEND, BUSY, COMMITTED
 from raftnow.tools.sim.timing import LOOPS, SLEEPS, SPINS, TABLE
 from rigs.bench.cluster import BenchCluster
 
-BOARDS = (3, 5, 7, 10, 15)
+NODES = (3, 5, 7, 10, 15)
 LOSSES = (0.0, 0.05, 0.1, 0.2)
 _FAILOVERS = ((0.0, SPINS), (0.05, SPINS), (0.05, SLEEPS), (0.2, SPINS))  # loss, loop
-_JUDGED = 5  # the results with this number of boards are compared with our goals
+_JUDGED = 5  # the results with this number of nodes are compared with our goals
 _IDLE_MS = 20_000
 
 
-def airtime(writes=100, boards=BOARDS, losses=LOSSES):
+def airtime(writes=100, nodes=NODES, losses=LOSSES):
     """Airtime for each committed write, if each waits for the one before. `floor`: the least that
     is possible, one data frame and the acks of a majority. `idle_share`: the share of the channel
     that a cluster uses while nobody writes."""
     rows = []
-    for count in boards:
+    for count in nodes:
         for loss in losses:
             cluster = BenchCluster(count, loss)
             cluster.warm_up()
@@ -33,7 +33,7 @@ def airtime(writes=100, boards=BOARDS, losses=LOSSES):
             )
             rows.append(
                 {
-                    "boards": count,
+                    "nodes": count,
                     "loss": loss,
                     "us_per_write": round(per_write_us),
                     "floor_us": floor_us,
@@ -41,17 +41,17 @@ def airtime(writes=100, boards=BOARDS, losses=LOSSES):
                     "idle_share": round(idle, 4),
                 }
             )
-    judged = [row for row in rows if row["boards"] == _JUDGED and not row["loss"]]
+    judged = [row for row in rows if row["nodes"] == _JUDGED and not row["loss"]]
     top = {"ratio_floor": judged[0]["ratio_floor"]} if judged else {}
     return {**top, "rows": rows}
 
 
-def latency(writes=200, boards=BOARDS):
-    """Milliseconds until a write is answered at the leader, at a follower, and until all boards
+def latency(writes=200, nodes=NODES):
+    """Milliseconds until a write is answered at the leader, at a follower, and until all nodes
     have applied it, without loss. `yardstick`: the least that is possible, one data frame, one
     write to flash, the acks of a majority, and the processor's time for them."""
     rows = []
-    for count in boards:
+    for count in nodes:
         for loop in LOOPS:
             cluster = BenchCluster(count, loop=loop)
             cluster.warm_up()
@@ -65,17 +65,17 @@ def latency(writes=200, boards=BOARDS):
                     lambda cluster=cluster, index=asked.index: _all_applied(cluster, index)
                 )
                 at["all"].append((cluster.world.now_us - asked.at_us) / 1000)
-            row = {"boards": count, "loop": loop}
+            row = {"nodes": count, "loop": loop}
             for where, times_ms in at.items():
                 row |= spread(where, times_ms)
             row["yardstick"] = round(yardstick_ms, 3)
             row["ratio"] = round(row["leader_median"] / yardstick_ms, 3)
             rows.append(row)
-    judged = [row for row in rows if (row["boards"], row["loop"]) == (_JUDGED, SPINS)]
+    judged = [row for row in rows if (row["nodes"], row["loop"]) == (_JUDGED, SPINS)]
     return {**({"ratio": judged[0]["ratio"]} if judged else {}), "rows": rows}
 
 
-def _yardstick_us(cluster, boards):
+def _yardstick_us(cluster, nodes):
     """The least time for a write at the leader, with frames as long as in a real write. The leader
     reads an ack while the next one is on the air."""
     cluster.lengths.clear()
@@ -87,19 +87,19 @@ def _yardstick_us(cluster, boards):
     ack_us = cost["encode"] + cluster.air_us(ACK)
     read_us = max(cost["decode"] + cost["handle"], cluster.air_us(ACK))
     core_us = cost["own"] + cost["core"] + cost["command"] + 3 * cost["work"]
-    acks = min(boards, VOTERS_MAX) // 2
+    acks = min(nodes, VOTERS_MAX) // 2
     return data_us + hear_us + write_us + ack_us + acks * read_us + core_us
 
 
-def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, boards=5):
-    """Writes that are committed per second, if all boards together offer so many. `cap`: the limit
-    for airtime, percent. `busy`: writes that were refused. `fairness`: writes of the board with the
-    fewest, divided by those of the board with the most. `reserve`: `full` if flash sectors were
+def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, nodes=5):
+    """Writes that are committed per second, if all nodes together offer so many. `cap`: the limit
+    for airtime, percent. `busy`: writes that were refused. `fairness`: writes of the node with the
+    fewest, divided by those of the node with the most. `reserve`: `full` if flash sectors were
     erased before, `none` as after a long load; then the leader hands over once."""
     rows = []
     for percent, reserve in ((30, "full"), (100, "full"), (30, "none"), (100, "none")):
         for rate in offered if reserve == "full" else offered[-3:]:
-            cluster = BenchCluster(boards, airtime_percent=percent)
+            cluster = BenchCluster(nodes, airtime_percent=percent)
             cluster.warm_up()
             cluster.rested()
             if reserve == "none":
@@ -107,7 +107,7 @@ def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, boards=5):
             before_us, terms = cluster.busy_us(), len(cluster.world.checks.leaders)
             asked = cluster.flood(rate, seconds)
             busy = (cluster.busy_us() - before_us) / (seconds * 1e6)
-            done = [sum(_is_done(a, me) for a in asked) for me in cluster.world.boards]
+            done = [sum(_is_done(a, me) for a in asked) for me in cluster.world.nodes]
             rows.append(
                 {
                     "cap": percent,
@@ -124,28 +124,28 @@ def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, boards=5):
 
 
 def _is_done(asked, me):
-    return asked.board == me and asked.code == COMMITTED
+    return asked.node == me and asked.code == COMMITTED
 
 
 def _all_applied(cluster, index):
-    return all(board.raft.applied_index >= index for board in cluster.world.alive())
+    return all(node.raft.applied_index >= index for node in cluster.world.alive())
 
 
-def failover(deaths=1000, boards=5, cases=_FAILOVERS):
+def failover(deaths=1000, nodes=5, cases=_FAILOVERS):
     """Milliseconds from the last frame of a leader that loses power to the next leader, and to the
     next committed write. `split`: the share of elections that took more than one term."""
     rows = []
     for loss, loop in cases:
-        cluster = BenchCluster(boards, loss, loop=loop)
+        cluster = BenchCluster(nodes, loss, loop=loop)
         leads, writes, split = [], [], 0
         for _ in range(deaths):
             dead = cluster.leader()
-            term = cluster.world.boards[dead].raft.term
+            term = cluster.world.nodes[dead].raft.term
             cluster.world.crash(dead)
             last_us = cluster.last_us[dead]
             cluster.wait(cluster.world.leader)
             leads.append((cluster.world.now_us - last_us) / 1000)
-            split += cluster.world.boards[cluster.leader()].raft.term > term + 1
+            split += cluster.world.nodes[cluster.leader()].raft.term > term + 1
             cluster.write(cluster.world.leader())
             writes.append((cluster.world.now_us - last_us) / 1000)
             cluster.world.restart(dead)
@@ -160,20 +160,20 @@ def failover(deaths=1000, boards=5, cases=_FAILOVERS):
     return {**(top if judged else {}), "rows": rows}
 
 
-def hand_over(times=200, boards=5, losses=(0.0, 0.05)):
+def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
     """Milliseconds for a write at a follower, while the leader hands over (as before a planned
     restart), and while it stays."""
     rows = []
     for loss in losses:
-        cluster = BenchCluster(boards, loss)
+        cluster = BenchCluster(nodes, loss)
         cluster.warm_up()
         took_ms = {"stays": [], "leaves": []}
         for number in range(2 * times):
             leader = cluster.leader()
-            writer = [me for me in cluster.world.boards if me != leader][number // 2 % (boards - 1)]
+            writer = [me for me in cluster.world.nodes if me != leader][number // 2 % (nodes - 1)]
             leaves = number % 2
             if leaves:
-                cluster.world.boards[leader].running.hand_over()
+                cluster.world.nodes[leader].running.hand_over()
                 cluster.world.run(1)
             began_us = cluster.world.now_us
             cluster.write(writer)
@@ -189,12 +189,12 @@ def hand_over(times=200, boards=5, losses=(0.0, 0.05)):
     return {"median_ms": rows[0]["leaves_median"], "rows": rows}
 
 
-def jam(runs=10, boards=5, seconds=10):
-    """For ten seconds, 90 % of all frames are lost, while all boards write. `lost`: acknowledged
+def jam(runs=10, nodes=5, seconds=10):
+    """For ten seconds, 90 % of all frames are lost, while all nodes write. `lost`: acknowledged
     writes that are missing later. `leader`: milliseconds until there is a leader again."""
     leads, committed, lost = [], 0, 0
     for seed in range(1, runs + 1):
-        cluster = BenchCluster(boards, seed=seed)
+        cluster = BenchCluster(nodes, seed=seed)
         cluster.warm_up()
         cluster.world.lose(0.9)
         asked = cluster.flood(20, seconds)
@@ -215,22 +215,22 @@ def jam(runs=10, boards=5, seconds=10):
 
 def catch_up(
     distances=((5, 0), (10, 0), (30, 0), (100, 0), (300, 0), (300, 30)),
-    boards=7,
+    nodes=7,
     repeats=3,
     absent=(1, 3),
 ):
-    """Seconds until boards that were off have all data again, and the airtime for that. `missed`:
-    the writes that they missed. `texts`: long texts in the database. `boards`: how many were off. A
-    board that missed more than the log keeps gets a snapshot."""
+    """Seconds until nodes that were off have all data again, and the airtime for that. `missed`:
+    the writes that they missed. `texts`: long texts in the database. `nodes`: how many were off. A
+    node that missed more than the log keeps gets a snapshot."""
     rows = []
     for missed, texts in distances:
         for count in absent:
             times_s, used_ms, snapshots = [], [], 0
             for seed in range(1, repeats + 1):
-                cluster = BenchCluster(boards, seed=seed)
+                cluster = BenchCluster(nodes, seed=seed)
                 cluster.fill(texts)
                 idle = _idle_share(cluster, 1000)
-                off = [me for me in cluster.world.boards if me != cluster.world.leader()][:count]
+                off = [me for me in cluster.world.nodes if me != cluster.world.leader()][:count]
                 for me in off:
                     cluster.world.crash(me)
                 for _ in range(missed):
@@ -248,7 +248,7 @@ def catch_up(
                 {
                     "missed": missed,
                     "texts": texts,
-                    "boards": count,
+                    "nodes": count,
                     "seconds": round(median(times_s), 3),
                     "airtime_ms": round(median(used_ms), 1),
                     "snapshots": snapshots,
@@ -263,18 +263,18 @@ def _idle_share(cluster, ms):
 
 
 def rooms(writes=200, starts=40):
-    """Milliseconds until boards that start together have a leader: the slowest of many starts, half
+    """Milliseconds until nodes that start together have a leader: the slowest of many starts, half
     of them with 10 % loss. And milliseconds until a write is answered, at the leader and at other
-    boards. `ratio`: how much slower a write is if 15 learners listen to five voters."""
+    nodes. `ratio`: how much slower a write is if 15 learners listen to five voters."""
     rows = []
-    for voters, boards in ((5, 5), (5, 20), (7, 20)):
+    for voters, nodes in ((5, 5), (5, 20), (7, 20)):
         seeds = range(1, starts + 1)
         first_ms = [
-            BenchCluster(boards, loss, seed, voters=voters).first_leader_ms
+            BenchCluster(nodes, loss, seed, voters=voters).first_leader_ms
             for seed in seeds
             for loss in (0, 0.1)
         ]
-        cluster = BenchCluster(boards, voters=voters)
+        cluster = BenchCluster(nodes, voters=voters)
         cluster.warm_up()
         leader, others = [], []
         for me in cluster.proposers(writes):
@@ -282,7 +282,7 @@ def rooms(writes=200, starts=40):
             asked = cluster.write(me)
             times_ms.append(asked.took_ms)
             cluster.world.run(cluster.world.random.randrange(100))
-        row = {"voters": voters, "boards": boards, "first_leader": round(max(first_ms))}
+        row = {"voters": voters, "nodes": nodes, "first_leader": round(max(first_ms))}
         for where, times_ms in (("leader", leader), ("other", others)):
             row |= spread(where, times_ms)
         rows.append(row)

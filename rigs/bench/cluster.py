@@ -1,4 +1,4 @@
-"""The simulated cluster for benchmarks: boards that are close together, and a radio with carrier
+"""The simulated cluster for benchmarks: nodes that are close together, and a radio with carrier
 sense and collisions."""
 
 from math import cos, pi, sin
@@ -17,13 +17,13 @@ _LIMIT_MS = 20_000
 
 
 class BenchCluster:
-    """`boards` boards, of which `voters` vote. `loss`: the share of frames (0..1) that a receiver
+    """`nodes` nodes, of which `voters` vote. `loss`: the share of frames (0..1) that a receiver
     misses. `loop`: see tools.sim.timing. `slow`: the boards with an ESP32-C6, which always sends at
-    1 Mbit/s. `settings`: of the boards' config. All checks of the simulator run."""
+    1 Mbit/s. `settings`: of the nodes' config. All checks of the simulator run."""
 
     def __init__(
         self,
-        boards,
+        nodes,
         loss=0.0,
         seed=1,
         loop=SPINS,
@@ -33,7 +33,7 @@ class BenchCluster:
     ):
         self.world = world = World(
             seed,
-            boards,
+            nodes,
             boot_spread_ms=0,
             drift_ppm=0,
             settings=settings,
@@ -42,29 +42,29 @@ class BenchCluster:
         )
         world.air.use("radio")
         for me in slow:
-            world.boards[me].rate = FAR
-        self._place(boards)
+            world.nodes[me].rate = FAR
+        self._place(nodes)
         if loss:
             world.lose(loss)
-        self.mbits = MBITS[world.boards[1].rate]
+        self.mbits = MBITS[world.nodes[1].rate]
         self._written = 0
-        self.last_us = {}  # board -> when it gave its last frame to the radio
+        self.last_us = {}  # node -> when it gave its last frame to the radio
         world.hear_all(self._heard)
         self.lengths = {}  # type of frame -> length of the longest one
         self.wait(world.leader)
-        self.first_leader_ms = world.now_ms  # all boards are switched on at 0
-        self.wait(lambda: len(self._members()) == boards)
+        self.first_leader_ms = world.now_ms  # all nodes are switched on at 0
+        self.wait(lambda: len(self._members()) == nodes)
         self.settled()
 
-    def _place(self, boards):
-        for me in self.world.boards:
-            angle = 2 * pi * me / boards
+    def _place(self, nodes):
+        for me in self.world.nodes:
+            angle = 2 * pi * me / nodes
             x, y = _RADIUS_M * cos(angle), _RADIUS_M * sin(angle)
             self.world.place(me, round(x, 1), round(y, 1))
 
     def _members(self):
         leader = self.world.leader()
-        return self.world.boards[leader].raft.configuration.members if leader else ()
+        return self.world.nodes[leader].raft.configuration.members if leader else ()
 
     def _heard(self, frame):
         self.last_us[frame[4]] = self.world.now_us
@@ -94,13 +94,13 @@ class BenchCluster:
         return leader
 
     def rested(self):
-        """Let time pass until all boards have erased the flash sectors that they need next."""
+        """Let time pass until all nodes have erased the flash sectors that they need next."""
         self.wait(self.world.is_rested)
 
     def tire(self):
-        """Simulate a long load: no board has an erased flash sector left."""
-        for board in self.world.alive():
-            store = board.running.journal.store
+        """Simulate a long load: no node has an erased flash sector left."""
+        for node in self.world.alive():
+            store = node.running.journal.store
             for sector in range(store.sectors):
                 if store._uses[sector] == ringstore._READY:
                     store._use(sector, ringstore._DIRTY)
@@ -108,16 +108,16 @@ class BenchCluster:
     def wait(self, predicate):
         """Let time pass until `predicate()`. Raises RuntimeError if that takes too long."""
         if not self.world.run_until_true(predicate, _LIMIT_MS):
-            raise RuntimeError("the simulated boards took too long")
+            raise RuntimeError("the simulated nodes took too long")
 
     def busy_us(self):
         """For how long the channel was in use so far. A collision counts once."""
         return sum(channel["busy_us"] for channel in self.world.air.stats()["channels"].values())
 
     def warm_up(self):
-        """Make each board write once, which opens its session: so later writes cost only
+        """Make each node write once, which opens its session: so later writes cost only
         themselves."""
-        for me in self.world.boards:
+        for me in self.world.nodes:
             self.write(me)
 
     def fill(self, texts):
@@ -126,7 +126,7 @@ class BenchCluster:
             self.write(self.world.leader(), set_command("text %d" % number, "x" * TEXT_MAX))
 
     def write(self, me, command=None):
-        """Propose `command`, or else some change, at board `me`, until it is committed. Returns the
+        """Propose `command`, or else some change, at node `me`, until it is committed. Returns the
         Proposal."""
         while True:
             self._written += 1
@@ -138,23 +138,23 @@ class BenchCluster:
             self.wait(self.world.leader)
 
     def flood(self, rate, seconds):
-        """Let the boards propose changes in turn, `rate` per second in total, without waiting for
+        """Let the nodes propose changes in turn, `rate` per second in total, without waiting for
         answers. Returns the list of Proposals."""
         asked = []
-        boards = list(self.world.boards)
+        nodes = list(self.world.nodes)
         for number in range(int(rate * seconds)):
             self._written += 1
-            me = boards[number % len(boards)]
+            me = nodes[number % len(nodes)]
             asked.append(self.world.propose(me, set_command(self._written % 5, self._written)))
             self.world.run(1000 / rate)
         return asked
 
     def proposers(self, count):
-        """The ids of `count` boards: the leader and a follower in turn."""
+        """The ids of `count` nodes: the leader and a follower in turn."""
         followers = 0
         for number in range(count):
             leader = self.world.leader()
-            others = [me for me in self.world.boards if me != leader]
+            others = [me for me in self.world.nodes if me != leader]
             if number % 2 == 0 or not others:
                 yield leader or others[0]
             else:

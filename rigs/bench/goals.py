@@ -6,9 +6,9 @@ import json
 # "least", limit)
 GOALS = (
     ("airtime", {}, "ratio_floor", "most", 1.2),
-    ("airtime", {"boards": 5, "loss": 0.0}, "us_per_write", "most", 700),
-    ("airtime", {"boards": 5, "loss": 0.0}, "idle_share", "most", 0.01),
-    ("airtime", {"boards": 15, "loss": 0.0}, "idle_share", "most", 0.02),
+    ("airtime", {"nodes": 5, "loss": 0.0}, "us_per_write", "most", 700),
+    ("airtime", {"nodes": 5, "loss": 0.0}, "idle_share", "most", 0.01),
+    ("airtime", {"nodes": 15, "loss": 0.0}, "idle_share", "most", 0.02),
     ("latency", {}, "ratio", "most", 1.2),
     ("failover", {}, "median_ms", "most", 205),
     ("failover", {}, "p99_ms", "most", 330),
@@ -39,7 +39,7 @@ def judged(folder):
             rows = [row for row in rows[0]["rows"] if keys.items() <= row.items()]
         measured = max((row[figure] for row in rows if figure in row), default=None)
         if measured is None:
-            continue  # the benchmark was run with fewer boards
+            continue  # the benchmark was run with fewer nodes
         which = " with " + ", ".join("%s %s" % pair for pair in keys.items()) if keys else ""
         reached = measured <= limit if kind == "most" else measured >= limit
         lines.append(

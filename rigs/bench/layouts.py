@@ -1,4 +1,4 @@
-"""Clusters in which some boards do not hear each other: does a good leader stay?"""
+"""Clusters in which some nodes do not hear each other: does a good leader stay?"""
 
 from multiprocessing import Pool
 
@@ -7,27 +7,27 @@ from raftnow.tools.sim.world import World
 
 _SETTLE_MS = 30_000
 _LOSS = 0.1  # share of frames that each link loses
-_WEAK = 0.7  # share of frames that are lost if they come from a board with a weak battery
+_WEAK = 0.7  # share of frames that are lost if they come from a node with a weak battery
 
 
 def _weak(world):
     for me in (4, 5):
-        for other in world.boards.values():
-            world.air.set_loss(_WEAK, world.boards[me].mac, other.mac)
+        for other in world.nodes.values():
+            world.air.set_loss(_WEAK, world.nodes[me].mac, other.mac)
 
 
 LAYOUTS = {
     "all hear all": lambda world: None,
     "a chain of five": lambda world: world.partition([[1, 2], [2, 3], [3, 4], [4, 5]]),
-    "two cells, board 3 in both": lambda world: world.partition([[1, 2, 3], [3, 4, 5]]),
+    "two cells, node 3 in both": lambda world: world.partition([[1, 2, 3], [3, 4, 5]]),
     "two weak batteries": _weak,
     "60 % loss on every link": lambda world: world.lose(0.6),
 }
 
 
 def layouts(minutes=60):
-    """Changes of the leader in an hour, though no board fails; one frame in ten is lost. And how
-    many acks all boards together send per second while nobody writes."""
+    """Changes of the leader in an hour, though no node fails; one frame in ten is lost. And how
+    many acks all nodes together send per second while nobody writes."""
     with Pool() as pool:
         rows = pool.starmap(_watch, [(name, minutes) for name in LAYOUTS], 1)
     return {"changes_an_hour": max(row["changes_an_hour"] for row in rows[:-1]), "rows": rows}

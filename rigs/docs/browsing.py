@@ -74,7 +74,7 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
 def leader(page: "Page", other_than: int = 0) -> int:
     """Wait until `page` shows a leader; returns its number."""
     page.wait_for_function(
-        "old => /^Board [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",
+        "old => /^Node [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",
         arg=other_than or "none",
         timeout=WAIT_MS,
     )
@@ -92,7 +92,7 @@ def take(folder: pathlib.Path) -> None:
             page = browser.new_page(color_scheme="light")
             page.goto(address)
             first = leader(page)
-            page.get_by_role("button", name="Board %d, leader" % first).click()
+            page.get_by_role("button", name="Node %d, leader" % first).click()
             page.get_by_role("button", name="Kill").click()
             leader(page, first)
             for name, (width, height, part) in SHOTS.items():

@@ -1,5 +1,5 @@
-"""Makes the film in README.md: a button switches on the lamps of all boards, then the leader loses
-power. The demo's boards run examples/lamp.py."""
+"""Makes the film in README.md: a button switches on the lamps of all nodes, then the leader loses
+power. The demo's nodes run examples/lamp.py."""
 
 import pathlib
 
@@ -26,27 +26,27 @@ def shoot(path: pathlib.Path) -> None:
         picture.hint = ""
 
         def lit():
-            boards = picture.scene.boards.values()
-            return all(p["level"] for b in boards for p in b.parts if p["kind"] == "lamp")
+            nodes = picture.scene.nodes.values()
+            return all(p["level"] for b in nodes for p in b.parts if p["kind"] == "lamp")
 
-        pause(3000)  # until all boards are heard
+        pause(3000)  # until all nodes are heard
         leader = model.leader()
         timer = QTimer()
         timer.timeout.connect(lambda: shots.append((picture.grab(), words)))
         timer.start(FRAME_MS)
-        words = "Board %d leads. All lamps are off." % leader
+        words = "Node %d leads. All lamps are off." % leader
         pause(2000)
-        other = next(node for node in model.nodes() if node != leader)
-        words = "Somebody presses the button of board %d." % other
+        other = next(node for node in model.node_ids() if node != leader)
+        words = "Somebody presses the button of node %d." % other
         window.select(other)
         window.actions_by_name["press"].trigger()
         wait(lit, "all lamps")
         pause(2500)
-        words = "Board %d, the leader, loses its power." % leader
+        words = "Node %d, the leader, loses its power." % leader
         window.faults.order("kill %d" % leader)
         pause(2000)
         wait(lambda: model.leader() not in (None, leader), "the next leader")
-        words = "Board %d leads now. The other lamps have stayed on." % model.leader()
+        words = "Node %d leads now. The other lamps have stayed on." % model.leader()
         pause(3500)
         timer.stop()
     size = shots[0][0].width(), shots[0][0].height() + HEIGHT  # later shots may be less high

@@ -56,7 +56,7 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
             window.show()
             window.activateWindow()
             wait(lambda: window.model.leader() is not None, "a leader")
-            wait(lambda: len(window.model.nodes()) == len(demo.cluster.nodes), "all boards")
+            wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
             yield demo, window
             window.close()
 
@@ -86,9 +86,9 @@ def wait(condition, what):
 
 
 def write(window, place, value):
-    """Type a change into the form, for a follower, and wait until all boards show it."""
+    """Type a change into the form, for a follower, and wait until all nodes show it."""
     form, model = window.form, window.model
-    heard = [node for node in model.nodes() if not window.picture.is_gone(model.boards[node])]
+    heard = [node for node in model.node_ids() if not window.picture.is_gone(model.nodes[node])]
     follower = next(node for node in heard if node != model.leader())
     for field, text in ((form.node, follower), (form.place, place), (form.value, value)):
         QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
@@ -101,7 +101,7 @@ def write(window, place, value):
         wait(lambda: form.command.finished, "the second outcome")
     if form.command.state != "committed":
         raise PictureError(form.command.text)
-    columns = [model.nodes().index(node) for node in heard]
+    columns = [model.node_ids().index(node) for node in heard]
     wait(lambda: {shown(window, place)[at] for at in columns} == {str(value)}, "all columns")
     pause(1200)
 
@@ -115,20 +115,20 @@ def a_leader_dies(window):
 
 
 def the_radio_is_cut(window):
-    """Switch the board on again, then cut the radio, with the leader in the smaller group."""
+    """Switch the node on again, then cut the radio, with the leader in the smaller group."""
     model = window.model
-    dead = next(node for node, board in model.boards.items() if window.picture.is_gone(board))
+    dead = next(node_id for node_id, node in model.nodes.items() if window.picture.is_gone(node))
     window.faults.order(f"start {dead}")
-    wait(lambda: model.boards[dead].role_name == "follower", "the dead board")
+    wait(lambda: model.nodes[dead].role_name == "follower", "the dead node")
     leader = model.leader()
-    few = [leader, next(node for node in model.nodes() if node != leader)]
-    window.faults.part([few, [node for node in model.nodes() if node not in few]])
+    few = [leader, next(node_id for node_id in model.node_ids() if node_id != leader)]
+    window.faults.part([few, [node_id for node_id in model.node_ids() if node_id not in few]])
     wait(lambda: model.leader() not in (None, leader), "the next leader")
 
 
 def shown(window, place):
-    """The texts in the table for one place of the database, board by board."""
+    """The texts in the table for one place of the database, node by node."""
     places = window.model.places()
     row = places.index(place) if place in places else -1
-    items = [window.database.item(row, column) for column in range(len(window.model.boards))]
+    items = [window.database.item(row, column) for column in range(len(window.model.nodes))]
     return [item and item.text() for item in items]

@@ -4,7 +4,7 @@ A state has each core's memory and flash, the frames on their way, how much of t
 and the history that the checks need: the leader of each term, and the committed entries.
 
 There is no clock. An action decides when a timer runs out, and when a leader notices that it hears
-no majority. Boards never wait because of a lease or after a restart. So more can happen here than
+no majority. Nodes never wait because of a lease or after a restart. So more can happen here than
 on real boards; only the simulator tests leases.
 
 A step is that of the driver: one input, then the core's duties in order, until there are none left.
@@ -36,11 +36,11 @@ from raftnow.raft.replication import Follower
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.safety import SafetyChecks, Seen
 
-BOARDS = (1, 2, 3)
+NODES = (1, 2, 3)
 FRAMES_MAX = 4  # on their way at the same time; if there are more, the oldest are lost
 _ROUNDS = 4
 _EXCHANGES = 6  # a leader must bring a follower up to date within so many
-_ALL = (1 << len(BOARDS)) - 1
+_ALL = (1 << len(NODES)) - 1
 _LONG = 1_000_000
 
 # The fields that a core reads in each type of frame, without those that are about time.
@@ -73,9 +73,9 @@ class Model:
 
     def __init__(self, budget):
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
-        first = Configuration([(me, 1, VOTER, 0) for me in BOARDS])
+        first = Configuration([(me, 1, VOTER, 0) for me in NODES])
         settings = Settings(snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20)
-        self.cores = {me: Raft(me, 1, first, Database(), settings, lambda n: 0) for me in BOARDS}
+        self.cores = {me: Raft(me, 1, first, Database(), settings, lambda n: 0) for me in NODES}
         for core in self.cores.values():
             core.start(-_LONG)
         self._judge = _Judge(self.cores)
@@ -88,29 +88,29 @@ class Model:
         self._cuts = []
 
     def initial(self):
-        """The state in which all boards are new."""
-        boards = tuple((pack(core), (0, NOBODY, ())) for core in self.cores.values())
-        return dump((boards, (), (0,) * len(self.budget), (), ()))
+        """The state in which all nodes are new."""
+        nodes = tuple((pack(core), (0, NOBODY, ())) for core in self.cores.values())
+        return dump((nodes, (), (0,) * len(self.budget), (), ()))
 
     def actions(self, state):
         """All actions that are possible in `state` (a result of `load`)."""
-        boards, frames, spent, leaders, _ = state
+        nodes, frames, spent, leaders, _ = state
         left = [kind for kind, most, n in zip(KINDS, self.budget, spent, strict=True) if n < most]
         found = []
-        blank = [me for me in BOARDS if boards[me - 1] == _BLANK_BOARD]
+        blank = [me for me in NODES if nodes[me - 1] == _BLANK_NODE]
         for at, frame in enumerate(frames):
             if at and frames[at - 1] == frame:
                 continue
             me, content = frame
             if me in blank and any((other, content) in frames for other in blank if other < me):
-                continue  # new boards are all alike: it is enough to try one of them
+                continue  # new nodes are all alike: it is enough to try one of them
             found.append(("deliver", frame))
             if "duplicate" in left:
                 found.append(("duplicate", frame))
-        for me in BOARDS:
+        for me in NODES:
             if me in blank[1:]:
                 continue
-            leads = boards[me - 1][0][2] == LEADER
+            leads = nodes[me - 1][0][2] == LEADER
             kinds = ["propose", "beat", "lose_quorum"] if leads else ["timeout"]
             if me not in blank:
                 kinds.append("crash")
@@ -120,7 +120,7 @@ class Model:
     def outcomes(self, state, action):
         """The possible results of `action`: [(how, state)]. `how` is "", or when the power was cut:
         "before the write" or "after the write". Raises Broken, AssertionError."""
-        boards, frames, spent, leaders, committed = state
+        nodes, frames, spent, leaders, committed = state
         kind = action[0]
         frames = list(frames)
         self._sent = []
@@ -132,32 +132,32 @@ class Model:
             me = action[1][0]
             if kind == "deliver":
                 frames.remove(action[1])
-        before, self._durable = boards[me - 1]
+        before, self._durable = nodes[me - 1]
         past = (leaders, committed)
         if kind == "crash":
             packed = self._restarted(me, self._durable)
-            return [("", self._state(boards, me, packed, frames, [], spent, past, None))]
+            return [("", self._state(nodes, me, packed, frames, [], spent, past, None))]
         core = self.cores[me]
         unpack(core, before, self._durable)
         self._act(core, kind, action, spent)
         self._duties(core)
-        after = self._state(boards, me, pack(core), frames, self._sent, spent, past, before)
+        after = self._state(nodes, me, pack(core), frames, self._sent, spent, past, before)
         found = [("", after)]
         if spent[CRASH] < self.budget[CRASH]:
             spent = self._spend(spent, "crash")
             for how, durable, sent in self._cuts:
                 self._durable = durable
                 packed = self._restarted(me, durable)
-                cut = self._state(boards, me, packed, frames, sent, spent, past, None)
+                cut = self._state(nodes, me, packed, frames, sent, spent, past, None)
                 found.append((how, cut))
         return found
 
     def check_progress(self, state):
-        """Check that each leader brings each board up to date that answers it, if no frame is lost
+        """Check that each leader brings each node up to date that answers it, if no frame is lost
         from now on. Raises Broken, AssertionError."""
-        boards = state[0]
-        for me, leader in enumerate(boards, 1):
-            for other, follower in enumerate(boards, 1):
+        nodes = state[0]
+        for me, leader in enumerate(nodes, 1):
+            for other, follower in enumerate(nodes, 1):
                 follows = other != me and follower[0][0] <= leader[0][0]  # has no higher term
                 if leader[0][2] == LEADER and follows:
                     pair = hash((leader, follower))
@@ -181,7 +181,7 @@ class Model:
                 if leader.log._entries == follower.log._entries:
                     break
         else:
-            what = "progress: leader %d does not bring board %d up to date in %d exchanges"
+            what = "progress: leader %d does not bring node %d up to date in %d exchanges"
             raise Broken(what % (leader.me, follower.me, _EXCHANGES))
         self._duties(leader)  # empty the outbox: these frames do not belong to the next state
         self._seq = 1
@@ -211,7 +211,7 @@ class Model:
         if message.type == VOTE_REQUEST:
             core.heard_leader_ms = -_LONG
         if not core.step(message, 0):
-            raise Broken("board %d refuses a frame of another board: %s" % (core.me, frame))
+            raise Broken("node %d refuses a frame of another node: %s" % (core.me, frame))
 
     def _act(self, core, kind, action, spent):
         if kind in ("deliver", "duplicate"):
@@ -251,14 +251,14 @@ class Model:
             entries = tuple(message.entries) if message.type in _WITH_ENTRIES else ()
             frame = (message.type, core.me, message.term, values, entries)
             overheard = message.type == ACK
-            for dst in BOARDS:
+            for dst in NODES:
                 if dst != core.me and (overheard or message.dst in (dst, EVERYONE)):
                     self._sent.append((dst, frame))
 
         return send
 
     def _restarted(self, me, durable):
-        """Board `me` after a power cut, as `pack` returns it."""
+        """Node `me` after a power cut, as `pack` returns it."""
         core = self.cores[me]
         unpack(core, _BLANK, durable)
         return pack(core)
@@ -267,14 +267,14 @@ class Model:
         at = KINDS.index(kind)
         return spent[:at] + (spent[at] + 1,) + spent[at + 1 :]
 
-    def _state(self, boards, me, packed, frames, sent, spent, past, before):
-        boards = boards[: me - 1] + ((packed, self._durable),) + boards[me:]
+    def _state(self, nodes, me, packed, frames, sent, spent, past, before):
+        nodes = nodes[: me - 1] + ((packed, self._durable),) + nodes[me:]
         new = [frame for frame in sent if frame not in frames]
         room = max(0, FRAMES_MAX - len(new))
         frames = tuple(sorted(frames[max(0, len(frames) - room) :] + new))[:FRAMES_MAX]
         if packed != before:
-            past = self._judge.step(boards, me, before, *past)
-        return boards, frames, spent, *past
+            past = self._judge.step(nodes, me, before, *past)
+        return nodes, frames, spent, *past
 
 
 def _applied(index, entry, result):
@@ -328,7 +328,7 @@ def unpack(core, packed, durable):
 
 _NOTHING_HEARD = ((0, NOBODY, 0), ())
 _BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, (), (), (), _NOTHING_HEARD)
-_BLANK_BOARD = (_BLANK, (0, NOBODY, ()))
+_BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 
 
 def dump(state):
@@ -346,23 +346,23 @@ class _Judge(SafetyChecks):
     def __init__(self, cores):
         super().__init__()
         self._cores = cores
-        self._boards: tuple = ()
+        self._nodes: tuple = ()
 
-    def step(self, boards, me, before, leaders, committed):
-        """Check board `me`, one of `boards`, after a step or a restart (then `before` is None).
+    def step(self, nodes, me, before, leaders, committed):
+        """Check node `me`, one of `nodes`, after a step or a restart (then `before` is None).
         Returns the new `leaders` and `committed`. Raises Broken."""
-        self._boards = boards
+        self._nodes = nodes
         self.leaders = dict(leaders)
         self.committed = [entry for entry, _ in committed]
         self.committed_in = [term for _, term in committed]
         self.entries = {}
-        for other in BOARDS:
+        for other in NODES:
             if other != me:
-                self.entries.update(_numbered(boards[other - 1][0][6]))
+                self.entries.update(_numbered(nodes[other - 1][0][6]))
         seen = Seen()
         if before is not None:
             seen = Seen(before[0], before[2], before[4], before[6])
-        self.judge(me, self._cores[me], seen, boards[me - 1][1][0])
+        self.judge(me, self._cores[me], seen, nodes[me - 1][1][0])
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))
         if len(self.committed) > len(committed):
@@ -373,11 +373,11 @@ class _Judge(SafetyChecks):
         raise Broken("%s: %s" % (name, what % facts))
 
     def holders(self, index, term):
-        logs = [(identity(me, 1), self._boards[me - 1][1][2]) for me in BOARDS]
+        logs = [(identity(me, 1), self._nodes[me - 1][1][2]) for me in NODES]
         return [who for who, log in logs if len(log) >= index and log[index - 1][0] == term]
 
     def others(self):
-        for me, (packed, durable) in enumerate(self._boards, 1):
+        for me, (packed, durable) in enumerate(self._nodes, 1):
             if packed[2] == LEADER:
                 unpack(self._cores[me], packed, durable)
                 yield me, self._cores[me]

@@ -8,7 +8,7 @@ from rigs import scenarios
 
 SEEDS = 120  # at most so many runs of the fuzzer are tried, until one breaks the property
 SEED_S = 15
-_BOARDS = (3, 5)
+_NODES = (3, 5)
 
 
 def scenario(name):
@@ -37,7 +37,7 @@ def seeds(name):
 
 @functools.cache
 def _broken_by(seed):
-    result = campaign.run(seed, _BOARDS[seed % 2], SEED_S)
+    result = campaign.run(seed, _NODES[seed % 2], SEED_S)
     return None if result["ok"] else result["violation"]["property"]
 
 

@@ -1,7 +1,7 @@
 """Measures how much of a board's heap the firmware needs, with the official MicroPython.
 
 measure.py      `make ram`: runs everything, and sums up
-trace.py        records all inputs of a simulated board
+trace.py        records all inputs of a simulated node
 replay.py       runs in the official MicroPython: gives the firmware the same inputs again
 serving.py      runs there, too: measures the connection to a home's broker
 interpreter.py  runs an official image for the ESP32-C3 without the chip

@@ -26,7 +26,7 @@ CODE = pathlib.Path(__file__).with_name("replay.py")
 SERVING = pathlib.Path(__file__).with_name("serving.py")
 FLASH = ROOT / "tools" / "sim" / "memory_flash.py"  # replay.py imports it
 MEMORY_AT = 0x20000000  # as in replay.py
-BOARDS = 5
+NODES = 5
 _APART_MS = 200  # between two writes
 _SEED = 8
 _LIMIT_MS = 60_000
@@ -43,7 +43,7 @@ async def main(cluster):
 
 
 class Profile(NamedTuple):
-    """`command(n)`: the bytes of the nth write. `app`: a program on the boards. `is_crowded`: the
+    """`command(n)`: the bytes of the nth write. `app`: a program on the nodes. `is_crowded`: the
     log and all sessions are full."""
 
     command: Callable[[int], bytes]
@@ -66,26 +66,26 @@ PROFILES = {
 def measure(say: Callable[[str], None] = print) -> dict:
     """Returns a dict for JSON: bytes by name, and `above_goal`, {name: bytes above the limit}; `ok`
     if that is empty. Raises rigs.ram.interpreter.ProgramError."""
-    boards = {}
+    nodes = {}
     for name, profile in PROFILES.items():
         simulation = Simulation(profile)
-        boards[name] = [Replayed(simulation, me, trace) for me, trace in simulation.traces.items()]
-        for board, whose in zip(boards[name], ("leader", "follower"), strict=True):
-            say("%s, %s: %s" % (name, whose, board))
-    basic, full = boards["basic"], boards["full"]
+        nodes[name] = [Replayed(simulation, me, trace) for me, trace in simulation.traces.items()]
+        for node, whose in zip(nodes[name], ("leader", "follower"), strict=True):
+            say("%s, %s: %s" % (name, whose, node))
+    basic, full = nodes["basic"], nodes["full"]
     modules = basic[0].modules | full[0].modules
     for name, size in sorted(modules.items(), key=lambda item: -item[1]):
         say("%7d  %s%s" % (size, name, "" if name in basic[0].modules else "  (full only)"))
     result = {
-        "basic_heap_bytes": max(board.heap for board in basic),
-        "full_heap_bytes": max(board.heap for board in full),
-        "crowded_heap_bytes": max(board.heap for board in boards["crowded"]),
-        "data_bytes": max(board.heap - board.code for board in basic),
-        "full_data_bytes": max(board.heap - board.code for board in full),
-        "peak_bytes": max(board.peak for board in basic + full),
-        "idle_alloc_bytes": max(board.idle for board in basic),
-        "idle_tag_bytes": max(board.tags for board in basic),
-        "write_alloc_bytes": max(board.write for board in basic),
+        "basic_heap_bytes": max(node.heap for node in basic),
+        "full_heap_bytes": max(node.heap for node in full),
+        "crowded_heap_bytes": max(node.heap for node in nodes["crowded"]),
+        "data_bytes": max(node.heap - node.code for node in basic),
+        "full_data_bytes": max(node.heap - node.code for node in full),
+        "peak_bytes": max(node.peak for node in basic + full),
+        "idle_alloc_bytes": max(node.idle for node in basic),
+        "idle_tag_bytes": max(node.tags for node in basic),
+        "write_alloc_bytes": max(node.write for node in basic),
         "code_bytes": basic[0].code,
         "full_code_bytes": full[0].code,
         **serving(),
@@ -95,7 +95,7 @@ def measure(say: Callable[[str], None] = print) -> dict:
 
 
 def serving() -> dict:
-    """Bytes for the connection to a home's broker, on each board and on the connected one."""
+    """Bytes for the connection to a home's broker, on each node and on the connected one."""
     with OfficialInterpreter(with_firmware({SERVING.name: SERVING.read_bytes()})) as chip:
         return json.loads(chip.run(SERVING.stem))
 
@@ -109,15 +109,15 @@ class Simulation:
         self.idle_ms = idle_ms
         self.writes = writes
         self._written = 0
-        self.world = world = World(_SEED, BOARDS)
-        self._traces = {me: Trace(board) for me, board in world.boards.items()}
+        self.world = world = World(_SEED, NODES)
+        self._traces = {me: Trace(node) for me, node in world.nodes.items()}
         self._wait(lambda: world.leader() and world.checks.all_equal())
         leader = world.leader()
         assert leader is not None
-        follower = next(me for me in world.boards if me != leader)
+        follower = next(me for me in world.nodes if me != leader)
         self.traces = {me: self._traces[me] for me in (leader, follower)}
         self._write(follower)  # this opens its session
-        world.run(2000)  # until boards have made the key for messages on other channels
+        world.run(2000)  # until nodes have made the key for messages on other channels
         self._phase("idle")
         world.run(idle_ms)
         self._phase("writes")
@@ -129,12 +129,12 @@ class Simulation:
         if profile.is_crowded:
             self._crowd()
         self._phase("window")
-        settings = world.boards[leader].config.settings
+        settings = world.nodes[leader].config.settings
         for _ in range(settings.window):
             self._write(leader)
         self._wait(world.checks.all_equal)
         self._phase("snapshot")
-        others = [me for me in world.boards if me != follower]
+        others = [me for me in world.nodes if me != follower]
         world.partition([[follower], others])
         for _ in range(2 * (settings.snapshot_entries + settings.keep_entries)):
             self._write(leader)
@@ -144,7 +144,7 @@ class Simulation:
         assert world.leader() == leader
 
     def _crowd(self):
-        """Open all sessions, and let all boards write as much as they can at once."""
+        """Open all sessions, and let all nodes write as much as they can at once."""
         self._phase("crowd")
         world = self.world
         for _ in range(SESSIONS_MAX):
@@ -152,7 +152,7 @@ class Simulation:
         self._wait(lambda: all(len(b.raft.sessions.ids()) == SESSIONS_MAX for b in world.alive()))
         world.repair()
         for _ in range(CAPACITY):
-            for me in world.boards:
+            for me in world.nodes:
                 self._write(me)
         self._wait(world.checks.all_equal)
 
@@ -165,7 +165,7 @@ class Simulation:
             trace.phase(name)
 
     def _wait(self, predicate):
-        assert self.world.run_until_true(predicate, _LIMIT_MS), "the boards took too long"
+        assert self.world.run_until_true(predicate, _LIMIT_MS), "the nodes took too long"
 
 
 class Replayed:
@@ -173,36 +173,36 @@ class Replayed:
     Results, in bytes: `modules` ({name: bytes}) and `code`, their sum; `heap`: the most that is in
     use between two turns; `peak`: the same with the garbage of a turn; `idle` and `tags`: garbage
     for each heartbeat, without its signature and for it; `write`: garbage for each write at this
-    board. Raises ProgramError."""
+    node. Raises ProgramError."""
 
     def __init__(self, simulation, me, trace):
-        board = simulation.world.boards[me]
+        node = simulation.world.nodes[me]
         files = {"config.json": json.dumps(simulation.world.config_of(me))}
         if simulation.profile.app:
             files["app.py"] = simulation.profile.app
-        lines = [{"mac": board.mac.hex(), "files": files}, *trace.lines]
+        lines = [{"mac": node.mac.hex(), "files": files}, *trace.lines]
         with OfficialInterpreter(_application()) as chip:
             trace = "\n".join(map(json.dumps, lines)) + "\n\0"
             flash = MemoryFlash(SECTORS)
-            board.give_birth(RingStore(flash))
+            node.give_birth(RingStore(flash))
             chip.put(MEMORY_AT, flash.image + ERASED * SECTORS + trace.encode())
             told = [
                 line for line in chip.run("replay", _LIMIT_S).splitlines() if line.startswith("{")
             ]
         fakes, *lines, end = map(json.loads, told)
-        state = [board.raft.term, board.raft.commit_index, board.raft.applied_index]
-        assert end["state"] == state, "the board did something else than in the simulator"
+        state = [node.raft.term, node.raft.commit_index, node.raft.applied_index]
+        assert end["state"] == state, "the node did something else than in the simulator"
         self.modules = {line["module"]: line["size"] for line in lines if "module" in line}
         self.code = sum(self.modules.values())
         turns = [line for line in lines if "used" in line]
         self.heap = max(turn["used"] for turn in turns) - fakes["fakes"]
         self.peak = max(turn["used"] + turn["left"] for turn in turns) - fakes["fakes"]
-        beats = simulation.idle_ms // board.config.settings.heartbeat_ms
+        beats = simulation.idle_ms // node.config.settings.heartbeat_ms
         left, tags = _left(turns, "idle", end["crypto"])
         self.idle = round(left / beats) + end["spin"]
         self.tags = round(tags / beats)
         left, tags = _left(turns, "writes", end["crypto"])
-        quiet = _APART_MS // board.config.settings.heartbeat_ms * (self.idle + self.tags)
+        quiet = _APART_MS // node.config.settings.heartbeat_ms * (self.idle + self.tags)
         self.write = round((left + tags) / simulation.writes) - quiet
 
     def __str__(self):

@@ -253,7 +253,7 @@ def replay_turn(node):
             node.driver.replica.propose(command, _nothing)
         left = gc.mem_alloc() - start - chip.spent
         if chip.draws or chip.count or chip.sent != line["sent"]:
-            raise ValueError("this board does something else than in the simulator")
+            raise ValueError("this node does something else than in the simulator")
         _rest(node.driver.journal.store)
         tell(phase=line.get("phase"), used=used, left=left, frames=[heard, chip.sent])
         if command is None:
@@ -268,7 +268,7 @@ def _rest(store):
 
 
 def end(node):
-    """Print the state of this board, and the garbage of a turn without work, and of checking and
+    """Print the state of this node, and the garbage of a turn without work, and of checking and
     signing a frame."""
     raft = node.driver.raft
     for _ in range(_SPINS):  # the first turns still do what was left for a quiet moment

@@ -1,5 +1,5 @@
 """Measures how much heap the connection to a home's broker needs, in the official MicroPython: on
-each board (firmware.home.gateway), and on the board that is connected."""
+each node (firmware.home.gateway), and on the node that is connected."""
 
 import gc
 import json
@@ -14,7 +14,7 @@ from raftnow.raft.message import VOTER
 from raftnow.raft.settings import Settings
 
 sys.modules.update({"socket": None, "select": None})  # only a chip has them
-_BOARDS = 5
+_NODES = 5
 _PLACES = 20
 _TURNS = 2000
 
@@ -42,7 +42,7 @@ class Broker:
 
 now_ms = 0
 machine = Database()
-members = Configuration([(me, 1, VOTER, me) for me in range(1, _BOARDS + 1)])
+members = Configuration([(me, 1, VOTER, me) for me in range(1, _NODES + 1)])
 raft = Raft(1, 1, members, machine, Settings(), lambda n: 0)
 replica = Replica(raft, machine, lambda: now_ms, lambda: None)
 neighbours = Neighbours()

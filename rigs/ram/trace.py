@@ -1,11 +1,11 @@
-"""Records all inputs of a simulated board: frames, commands and random numbers. So the same board
+"""Records all inputs of a simulated node: frames, commands and random numbers. So the same node
 can run again in the official MicroPython."""
 
 from functools import partial
 
 
 class _RecordedRandom:
-    """A board's random numbers, which it records."""
+    """A node's random numbers, which it records."""
 
     def __init__(self, random, drawn):
         self._random = random
@@ -23,36 +23,36 @@ class _RecordedRandom:
 
 
 class Trace:
-    """Records `board` (a tools.sim.board.Board that is not switched on yet). Each of `lines` has
-    the time `ms`, the random numbers `draws`, the number of frames `sent`, and the received
+    """Records `node` (a tools.sim.node.SimulatedNode that is not switched on yet). Each of `lines`
+    has the time `ms`, the random numbers `draws`, the number of frames `sent`, and the received
     `frames` or a `command`. The first line of a phase has its name."""
 
-    def __init__(self, board):
-        self._board = board
+    def __init__(self, node):
+        self._node = node
         self._phase = "boot"
         self._draws = []
         self.lines = []
-        board.random = _RecordedRandom(board.random, self._draws)
-        self._boot, board.boot = board.boot, self._on_boot
-        self._step, board.step = board.step, self._on_step
-        self._send, board.send = board.send, self._on_send
+        node.random = _RecordedRandom(node.random, self._draws)
+        self._boot, node.boot = node.boot, self._on_boot
+        self._step, node.step = node.step, self._on_step
+        self._send, node.send = node.send, self._on_send
         self._sent = 0
 
     def phase(self, name):
         self._phase = name
 
     def _on_boot(self, now_us):
-        assert not self.lines, "a trace is about one start of a board"
+        assert not self.lines, "a trace is about one start of a node"
         self._boot(now_us)
         del self._draws[0]  # only the simulated clock uses this one
         self._note(now_us)
-        replica = self._board.driver.replica
+        replica = self._node.driver.replica
         replica.propose = partial(self._on_propose, replica.propose)
 
     def _on_step(self, now_us):
-        before = self._board.waiting_frames()
+        before = self._node.waiting_frames()
         due_ms = self._step(now_us)
-        taken = len(before) - len(self._board.waiting_frames())
+        taken = len(before) - len(self._node.waiting_frames())
         self._note(now_us, frames=[frame.hex() for frame in before[:taken]])
         return due_ms
 
@@ -62,10 +62,10 @@ class Trace:
 
     def _on_propose(self, propose, command, answer):
         propose(command, answer)
-        self._note(self._board.now_us, command=command.hex())
+        self._note(self._node.now_us, command=command.hex())
 
     def _note(self, now_us, **what):
-        line = {"ms": self._board.local_ms(now_us), "draws": self._draws[:], "sent": self._sent}
+        line = {"ms": self._node.local_ms(now_us), "draws": self._draws[:], "sent": self._sent}
         line.update(what)
         self._draws.clear()
         self._sent = 0

@@ -25,7 +25,7 @@ from rigs.interpreter import micropython
 from rigs.virtual import image, process
 from rigs.virtual.air import VirtualAir
 from rigs.virtual.image import VirtualBoardError
-from rigs.virtual.process import Board
+from rigs.virtual.process import VirtualBoard
 
 # Each answer of the serial console ends with this. Programs should not print it.
 PROMPT = process.PROMPT.decode()
@@ -120,7 +120,7 @@ class VirtualBoards:
             raise VirtualBoardError("two boards cannot have the same MAC")
         directory = self.directory / name
         directory.mkdir(mode=0o700, exist_ok=True)  # it contains the cluster's key
-        board = Board(directory, mac, options, self.air, self._router)
+        board = VirtualBoard(directory, mac, options, self.air, self._router)
         contents = dict(files or {})
         if config is not None:
             contents["/config.json"] = json.dumps(config)

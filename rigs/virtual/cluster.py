@@ -85,11 +85,11 @@ class VirtualCluster:
 
     @staticmethod
     def board(node: int) -> str:
-        """The name of board `node`."""
+        """The name of node `node`."""
         return "node%d" % node
 
     def kill(self, node: int):
-        """Cut the power of board `node`, until start()."""
+        """Cut the power of node `node`, until start()."""
         self.boards.kill(self.board(node))
 
     def start(self, node: int):

@@ -216,7 +216,7 @@ def serve(deaths: int, say: Callable[[str], None] = print) -> dict:
                     go_on(PRESS_S)
                 took[how].append(time.monotonic() - began)
                 say(
-                    "board %d dies %s: another one serves after %.1f s"
+                    "node %d dies %s: another one serves after %.1f s"
                     % (server, how, took[how][-1])
                 )
                 go_on(REST_S)
@@ -316,7 +316,7 @@ def trouble(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -
                     demo.boards.move_router(channel)
                     took.append(presser.wait_served(presser.press))
                 servers.append(_active_gateway(link, link.wait_leader(WAIT_S)))
-                told = "board %d serves %.1f s later, in term %d"
+                told = "node %d serves %.1f s later, in term %d"
                 say(told % (servers[-1], took[-1], log.term))
                 presser.go_on(REST_S)
             presser.wait_made()

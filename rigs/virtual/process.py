@@ -33,7 +33,7 @@ _CTRL_A, _CTRL_C = b"\x01", b"\x03"
 _CONTROLS = bytes(set(range(32)) - set(b"\t\n\x1b"))  # of raw mode
 
 
-class Board:
+class VirtualBoard:
     """`state`: "off", "on", or "dead" if the process ended by itself. `mac`: 6 bytes. `options`:
     see VirtualBoards.add."""
 

@@ -22,7 +22,7 @@ from tests.portable.testbed import Testbed
 def test_airtime_is_never_below_the_floor_and_follows_from_the_seed():
     result = benchmarks.airtime(6, (3, 5), (0.0, 0.2))
     assert result == benchmarks.airtime(6, (3, 5), (0.0, 0.2))
-    assert [(r["boards"], r["loss"]) for r in result["rows"]] == [
+    assert [(r["nodes"], r["loss"]) for r in result["rows"]] == [
         (3, 0.0),
         (3, 0.2),
         (5, 0.0),
@@ -34,7 +34,7 @@ def test_airtime_is_never_below_the_floor_and_follows_from_the_seed():
 
 
 def test_a_write_is_not_faster_than_radio_and_flash():
-    """A write needs at least a data frame, a write to flash, and an ack. With three boards, a write
+    """A write needs at least a data frame, a write to flash, and an ack. With three nodes, a write
     at a follower needs no ack: the follower and the leader are a majority."""
     result = benchmarks.latency(8, (3,))["rows"][0]
     least_ms = (airtime_us(60, 6) + airtime_us(40, 6)) / 1000 + 1
@@ -58,7 +58,7 @@ def test_failover_takes_an_election_timeout():
 
 
 @pytest.mark.slow
-def test_twenty_boards_in_a_room():
+def test_twenty_nodes_in_a_room():
     """Once, votes kept all processors busy for seconds, and learners delayed the writes."""
     result = benchmarks.rooms(20, 3)
     many = result["rows"][-1]
@@ -73,8 +73,8 @@ def test_writes_go_on_while_the_leader_hands_over():
 
 
 def calls_for(writes):
-    """How many functions a board calls for each write, if its program makes so many `writes` at
-    once. The board is alone, so it does not wait for others."""
+    """How many functions a node calls for each write, if its program makes so many `writes` at
+    once. The node is alone, so it does not wait for others."""
     testbed = Testbed(1)
     testbed.boot(1)
     testbed.run(1000)
@@ -98,18 +98,18 @@ def test_a_write_costs_less_if_others_wait():
 
 
 @pytest.mark.slow
-def test_a_board_that_missed_more_than_the_log_keeps_gets_a_snapshot():
+def test_a_node_that_missed_more_than_the_log_keeps_gets_a_snapshot():
     near, many_near, far, many_far = benchmarks.catch_up(((3, 0), (400, 0)), 7, 1)["rows"]
     assert near["snapshots"] == many_near["snapshots"] == 0
     assert far["snapshots"] == 1 and many_far["snapshots"] == 3
     assert 0 < near["seconds"] and near["airtime_ms"] < far["airtime_ms"]
 
 
-def test_a_board_gets_each_piece_of_a_snapshot_once():
+def test_a_node_gets_each_piece_of_a_snapshot_once():
     """A snapshot of 4 KB is sent with as many frames as it has pieces."""
     cluster = BenchCluster(5)
     cluster.fill(30)
-    off = [me for me in cluster.world.boards if me != cluster.world.leader()][:2]
+    off = [me for me in cluster.world.nodes if me != cluster.world.leader()][:2]
     for me in off:
         cluster.world.crash(me)
     for _ in range(100):
@@ -119,7 +119,7 @@ def test_a_board_gets_each_piece_of_a_snapshot_once():
     for me in off:
         cluster.world.restart(me)
     cluster.settled()
-    leader = cluster.world.boards[cluster.world.leader()].raft
+    leader = cluster.world.nodes[cluster.world.leader()].raft
     pieces = len(off) * -(-len(leader.snapshot.image) // FREE_IN_SNAPSHOT)
     for kind in (SNAPSHOT, SNAPSHOT_ACK):  # one may meet a heartbeat on the air, and comes again
         assert pieces <= sum(said == kind for said, _ in kinds) <= pieces + 1
@@ -137,13 +137,13 @@ def test_a_table_and_a_file(tmp_path, monkeypatch):
     console = Console(record=True, width=160)
     result = report.bench(["latency"], tmp_path, console)
     assert result == {"ok": True, "latency": {"top": 1}}
-    assert json.loads((tmp_path / "latency.json").read_text())["rows"] == [{"boards": 3, "ms": 2}]
+    assert json.loads((tmp_path / "latency.json").read_text())["rows"] == [{"nodes": 3, "ms": 2}]
     assert "a fake benchmark" in console.export_text()
 
 
 def small_latency():
     """a fake benchmark"""
-    return {"top": 1, "rows": [{"boards": 3, "ms": 2}]}
+    return {"top": 1, "rows": [{"nodes": 3, "ms": 2}]}
 
 
 def test_a_jammed_channel_loses_no_committed_writes():
@@ -187,7 +187,7 @@ def test_reads_keep_to_the_share_of_the_channel():
 def test_results_are_compared_with_the_goals(tmp_path):
     idle = {5: 0.011, 15: 0.019}
     rows_of = [
-        {"boards": n, "loss": 0.0, "idle_share": idle[n], "us_per_write": 700} for n in (5, 15)
+        {"nodes": n, "loss": 0.0, "idle_share": idle[n], "us_per_write": 700} for n in (5, 15)
     ]
     numbers = {"ratio_floor": 1.1, "rows": rows_of}
     (tmp_path / "airtime.json").write_text(json.dumps(numbers))

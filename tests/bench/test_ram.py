@@ -13,7 +13,7 @@ def simulation():
     return measure.Simulation(measure.PROFILES["full"], idle_ms=1000, writes=2, is_short=True)
 
 
-def test_a_board_does_the_same_in_the_simulator_and_in_the_official_micropython(simulation):
+def test_a_node_does_the_same_in_the_simulator_and_in_the_official_micropython(simulation):
     """`Replayed` raises if it does not."""
     me, trace = next(iter(simulation.traces.items()))
     replayed = measure.Replayed(simulation, me, trace)
@@ -27,7 +27,7 @@ def test_the_connection_to_a_broker_leaves_room_for_programs():
     assert all(size <= measure.LIMITS[name] for name, size in taken.items())
 
 
-def test_a_board_that_does_something_else_is_noticed(simulation):
+def test_a_node_that_does_something_else_is_noticed(simulation):
     me, trace = next(iter(simulation.traces.items()))
     trace.lines[-1]["sent"] += 1
     with pytest.raises(ProgramError, match="something else than in the simulator"):

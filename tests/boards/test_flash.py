@@ -87,7 +87,7 @@ def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_
         port = boards.port("collector")
         done = bench.run("flash", "--port", port, "--role", "collector", "--cluster", file)
         assert done.returncode == 0 and "raftnow: collector, UDP port" in done.stderr, done.stderr
-        with serial.Board(port) as board:
+        with serial.SerialBoard(port) as board:
             assert board.files().keys() == {"/boot.py", "/main.py", "/config.json"}
         with Link.to(cluster) as link:
             leader = link.wait_leader(WAIT_S)
@@ -102,9 +102,9 @@ def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_
             assert roles(link)[4] == LEARNER
             done = bench.run("update", *words, names=first, version=2)
             assert done.returncode == 0, done.stderr
-            back = re.findall(r"board (\d) is back", done.stderr)
+            back = re.findall(r"node (\d) is back", done.stderr)
             assert sorted(back) == ["1", "2", "3"] and back[-1] == str(leader), done.stderr
-            assert "takes over from board %d" % leader in done.stderr
+            assert "takes over from node %d" % leader in done.stderr
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
             assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
 
@@ -128,7 +128,7 @@ def test_a_board_that_ran_something_else_is_saved_and_erased(boards, tmp_path, s
     assert (saved / "main.py").read_text() == "print('a lamp')"
     assert (saved / "lib" / "lamp.py").read_text() == "x"
     assert saved.parents[2] == tmp_path
-    with serial.Board(boards.port("board1")) as board:
+    with serial.SerialBoard(boards.port("board1")) as board:
         assert "/lib/lamp.py" not in board.files()
 
 
@@ -153,7 +153,7 @@ def test_a_board_that_forgot_all_joins_and_then_the_end(monkeypatch):
         there = [Port(demo.boards.port(name)) for name in (*names, "collector")]
         with Link.to(demo.cluster) as link:
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
-            with serial.Board(there[2].name) as board:
+            with serial.SerialBoard(there[2].name) as board:
                 provision.forget(board)
             assert flash.Flash(file, Said()).run(there[2:3])
             assert Cluster.load(file).boards[2].has_forgotten
@@ -161,7 +161,7 @@ def test_a_board_that_forgot_all_joins_and_then_the_end(monkeypatch):
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
         done = CliRunner().invoke(cli.app, [*words, "--port", there[0].name])
-        assert done.exit_code == 1 and "boards 2, 3, the collector still remember it" in done.output
+        assert done.exit_code == 1 and "nodes 2, 3, the collector still remember it" in done.output
         monkeypatch.setattr(ports, "find", lambda: there[1:])
         assert CliRunner().invoke(cli.app, words).exit_code == 0
         assert not file.exists()
@@ -186,7 +186,7 @@ def test_a_run_that_was_killed_is_completed_by_the_next(boards, tmp_path, small,
     assert "node 1, up" in done.stderr
     assert Cluster.load(file).nodes == [1]
     # Nothing is left of the first run.
-    with serial.Board(boards.port("board1")) as board:
+    with serial.SerialBoard(boards.port("board1")) as board:
         assert not [path for path in board.files() if path.endswith(".new")]
 
 
@@ -399,7 +399,7 @@ def test_flash_erases_stale_data_of_an_earlier_layout_after_asking(earlier_layou
 def test_update_never_erases_a_journal(earlier_layout, small, monkeypatch):
     """With --yes, it would erase one voter after the other."""
     port, board = earlier_layout
-    monkeypatch.setattr(flash, "Board", lambda name: contextlib.nullcontext())
+    monkeypatch.setattr(flash, "SerialBoard", lambda name: contextlib.nullcontext())
     monkeypatch.setattr(provision, "look", unittest.mock.Mock(side_effect=serial.NotRunning("")))
     monkeypatch.setattr(flash, "Chip", lambda port: contextlib.nullcontext(board))
     monkeypatch.setattr(flash, "_awake", lambda port: pytest.fail("the board was written"))
@@ -446,7 +446,7 @@ def test_neighbours_clusters_have_names_and_networks_of_their_own(tmp_path):
 
 @pytest.fixture
 def home(boards, tmp_path):
-    """A cluster file in which board 1 has a place, and that board's Port: it runs our firmware."""
+    """A cluster file in which node 1 has a place, and that board's Port: it runs our firmware."""
     boards.add("board1", modules=modules())
     boards.start("board1")
     entry = BoardEntry(boards.mac("board1").hex(), "node", 1, is_ready=True)
@@ -458,7 +458,7 @@ def home(boards, tmp_path):
 def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(home):
     """Who has flashed all four boards at once has none left for the collector."""
     file, port = home
-    with pytest.raises(BoardError, match="this is board 1, and the cluster needs it"):
+    with pytest.raises(BoardError, match="this is node 1, and the cluster needs it"):
         flash.Flash(file, Said(), role="collector").run([port])
     cluster = Cluster.load(file)
     cluster.boards += [BoardEntry("0123456789a%d" % node, "node", node) for node in (2, 3)]
@@ -466,7 +466,7 @@ def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(home):
     said = Said()
     assert flash.Flash(file, said, role="collector").run([port])
     assert any("Should it leave, and become the collector?" in line for line in said.lines)
-    with serial.Board(port.name) as board:
+    with serial.SerialBoard(port.name) as board:
         assert provision.config_of(board)["role"] == "collector"
     places = {(board.role, board.id) for board in Cluster.load(file).boards}
     assert places == {("node", 2), ("node", 3), ("collector", 0)}
@@ -486,7 +486,7 @@ def test_a_cluster_is_given_up_only_if_no_board_remembers_it(home, boards):
     assert not flash.Flash(file, said).run([port])
     assert "no board is left that remembers this cluster" in said.lines[-1]
     # Another board has let it in since.
-    with serial.Board(port.name) as board:
+    with serial.SerialBoard(port.name) as board:
         board.run("import esp32; n = esp32.NVS('raftnow'); n.set_i32('joined', 1); n.commit()")
     assert flash.Flash(file, Said()).run([port])
 
@@ -494,7 +494,7 @@ def test_a_cluster_is_given_up_only_if_no_board_remembers_it(home, boards):
 def test_a_board_that_never_got_its_config_does_not_begin_the_cluster(home, boards, tmp_path):
     """Else all others would wait for it for ever."""
     _, port = home
-    with serial.Board(port.name) as board:
+    with serial.SerialBoard(port.name) as board:
         board.write("/config.json", b'{"cluster": "the neighbour\'s"}')
     boards.add("board2", modules=modules())
     boards.start("board2")
@@ -502,10 +502,10 @@ def test_a_board_that_never_got_its_config_does_not_begin_the_cluster(home, boar
     assert not flash.Flash(file, Said(agrees=False)).run([port])
     assert flash.Flash(file, Said()).run([Port(boards.port("board2"))])
     assert Cluster.load(file).nodes == [2]
-    with serial.Board(boards.port("board2")) as board:
+    with serial.SerialBoard(boards.port("board2")) as board:
         assert provision.config_of(board)["voters"] == [2]
     assert flash.Flash(file, Said()).run([port])
-    with serial.Board(port.name) as board:
+    with serial.SerialBoard(port.name) as board:
         assert provision.config_of(board)["voters"] == []
 
 
@@ -529,7 +529,7 @@ def test_two_runs_at_the_same_time_make_one_cluster(boards, tmp_path):
     assert [(board.id, board.is_ready) for board in cluster.boards] == [(1, True), (2, True)]
     voters = []
     for port in there:
-        with serial.Board(port.name) as board:
+        with serial.SerialBoard(port.name) as board:
             voters.append(provision.config_of(board)["voters"])
     assert cluster.nodes == [2] and voters == [[], [2]]
 
@@ -563,7 +563,7 @@ def test_a_board_that_takes_the_place_of_another_one_meanwhile_is_not_taken_for_
 
     run._assign = swap
     assert not run.run([port]) and "another board is at" in said.lines[-1]
-    with serial.Board(port.name) as board:
+    with serial.SerialBoard(port.name) as board:
         assert "/config.json" not in board.files()
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow.tools.boards import provision
-from raftnow.tools.boards.serial import Board
+from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.boards import VirtualBoards
 
@@ -29,5 +29,5 @@ def test_boards_of_one_batch_have_different_identities(batch):
     line = "from raftnow.firmware.membership.identity import Identity; Identity().chip"
     assert len({batch.ask(name, line) for name in MACS}) == 2
     for name, mac in MACS.items():
-        with Board(batch.port(name)) as board:
+        with SerialBoard(batch.port(name)) as board:
             assert provision.look(board).chip == mac.hex()

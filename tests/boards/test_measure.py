@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.boards import measure
-from raftnow.tools.boards.serial import Board, BoardError
+from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.air import airtime_us
 from rigs.virtual.boards import VirtualBoards
@@ -48,13 +48,13 @@ def test_a_power_cut_while_a_board_is_measured_costs_no_journal():
     with VirtualCluster("cut", nodes=1) as demo, Link.to(demo.cluster) as link:
         assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
         name = demo.board(1)
-        with Board(demo.boards.port(name)) as board:
+        with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
             board.run("ringstore.RingStore._erase = None")  # the last step: it never comes
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
         assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
-        with Board(demo.boards.port(name)) as board:
+        with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
             assert "(" in board.run("print(flash_us(256))")
 
@@ -66,5 +66,5 @@ def test_a_board_without_our_firmware_is_named(tmp_path):
         boards.wait_for("new", ">>> ")
         with pytest.raises(BoardError, match="does not have our firmware: run 'raftnow flash'"):
             measure.measure_board(boards.port("new"))
-        with Board(boards.port("new")) as board:
+        with SerialBoard(boards.port("new")) as board:
             assert board.run("print(1)") == "1\n"

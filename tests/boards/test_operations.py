@@ -11,8 +11,8 @@ from raftnow.firmware.admin import MEMBERS
 from raftnow.host_ui.client import requests as pc
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.model.board_state import BoardState
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.raft.database import Database
 from raftnow.raft.message import (
     APPEND,
@@ -43,7 +43,7 @@ def test_a_full_database_is_turned_into_another():
 
 
 class Wire:
-    """A link to one board, which breaks after so many commands."""
+    """A link to one node, which breaks after so many commands."""
 
     def __init__(self, values, commands=0):
         self.machine = holding(values)
@@ -102,13 +102,13 @@ def test_a_damaged_backup_is_not_taken(tmp_path, reads):
 
 def test_an_interrupted_restore_is_started_again(reads):
     wanted = dict.fromkeys(range(30), 1)
-    board, told = Wire(dict.fromkeys(range(10, 40), 0), 11), []
+    node, told = Wire(dict.fromkeys(range(10, 40), 0), 11), []
     with pytest.raises(LinkError):
-        backup.restore(board, wanted, lambda: told.append(1))
-    assert len(told) == 11 and board.values != wanted
-    board.commands = 100
-    backup.restore(board, wanted, lambda: told.append(1))
-    assert board.values == wanted and len(told) == 40
+        backup.restore(node, wanted, lambda: told.append(1))
+    assert len(told) == 11 and node.values != wanted
+    node.commands = 100
+    backup.restore(node, wanted, lambda: told.append(1))
+    assert node.values == wanted and len(told) == 40
 
 
 # --- status ---
@@ -117,15 +117,15 @@ COUNTS = {"lost_datagrams": 0, "wrong_key_frames": 0, "changes_key": False}
 ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
 
 
-def told(leader=1, members=ROLES, counts=COUNTS, **boards):
-    """The status of a healthy cluster, with these changes of its boards."""
+def told(leader=1, members=ROLES, counts=COUNTS, **nodes):
+    """The status of a healthy cluster, with these changes of its nodes."""
     model = Model()
     model.term, model.commit_index = 7, 100
     for node in ROLES:
         role = LEADER if node == leader else FOLLOWER
         known = {"applied_index": 100, "commit_index": 100, "heap": 90_000, "frames": 50}
         known |= {"role": role, "uptime_s": 500, "leader_rssi": -50, "silent": node == 5}
-        model.boards[node] = BoardState(node, 4000, **(known | boards.get("board%d" % node, {})))
+        model.nodes[node] = NodeState(node, 4000, **(known | nodes.get("node%d" % node, {})))
     return status.summed_up(model, leader, members, counts, 5000)
 
 
@@ -133,8 +133,8 @@ def test_a_healthy_cluster_has_no_problems():
     found = told()
     assert found["state"] == status.HEALTHY and found["problems"] == []
     assert (found["voters"], found["voters_heard"], found["may_fail"]) == (3, 3, 1)
-    assert [board["id"] for board in found["boards"]] == [1, 2, 3, 4], "5 was removed, and is gone"
-    assert "board 1 leads, term 7, 3 of 3 voters heard, 1 more may fail" in "\n".join(
+    assert [node["id"] for node in found["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
+    assert "node 1 leads, term 7, 3 of 3 voters heard, 1 more may fail" in "\n".join(
         status.lines(found)
     )
 
@@ -142,78 +142,78 @@ def test_a_healthy_cluster_has_no_problems():
 @pytest.mark.parametrize(
     "known,what",
     [
-        ({"applied_index": 10}, "board 2 is 90 entries behind"),
-        ({"leader_rssi": -91}, "board 2 hears the leader badly (-91 dBm)"),
-        ({"missed": 50}, "50 % of the frames of board 2"),
-        ({"complaint": "app.py line 6: NameError: x"}, "board 2: app.py line 6: NameError: x"),
+        ({"applied_index": 10}, "node 2 is 90 entries behind"),
+        ({"leader_rssi": -91}, "node 2 hears the leader badly (-91 dBm)"),
+        ({"missed": 50}, "50 % of the frames of node 2"),
+        ({"complaint": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
     ],
 )
-def test_problems_of_a_board_are_reported(known, what):
-    found = told(board2=known)
+def test_problems_of_a_node_are_reported(known, what):
+    found = told(node2=known)
     assert found["state"] == status.DEGRADED
     assert [problem["what"][: len(what)] for problem in found["problems"]] == [what]
     assert json.loads(json.dumps(found)) == found
     assert what in "\n".join(status.lines(found))
 
 
-def test_an_error_of_a_program_is_reported_once_for_all_boards():
+def test_an_error_of_a_program_is_reported_once_for_all_nodes():
     name, key = ({"complaint": "app.py line 6: %s" % error} for error in ("NameError", "KeyError"))
-    for boards, what in (
-        ({1: name, 2: name, 3: name, 4: name}, ["all boards: app.py line 6: NameError"]),
+    for nodes, what in (
+        ({1: name, 2: name, 3: name, 4: name}, ["all nodes: app.py line 6: NameError"]),
         (
             {1: name, 3: name, 4: key},
-            ["boards 1, 3: app.py line 6: NameError", "board 4: app.py line 6: KeyError"],
+            ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"],
         ),
     ):
-        problems = told(**{"board%d" % board: known for board, known in boards.items()})["problems"]
+        problems = told(**{"node%d" % node: known for node, known in nodes.items()})["problems"]
         assert [problem["what"] for problem in problems] == what
 
 
 def test_a_flash_that_wears_out_is_reported():
     good = {"years": 0, "bad": 0, "sectors": 64}
-    wear = {"board2": {"wear": good | {"years": 1}}, "board3": {"wear": good | {"bad": 2}}}
+    wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}
     problems = told(**wear)["problems"]
     assert [problem["what"] for problem in problems] == [
-        "at this rate, the flash of board 2 wears out in a year or two",
-        "2 of 64 flash sectors of board 3 are bad",
+        "at this rate, the flash of node 2 wears out in a year or two",
+        "2 of 64 flash sectors of node 3 are bad",
     ]
 
 
 @pytest.mark.parametrize(
     "known,what",
     [
-        ({"silent": True}, "board 2, a voter, is silent"),
-        ({"leader": NOBODY}, "board 2 follows no leader: the others do not hear it"),
+        ({"silent": True}, "node 2, a voter, is silent"),
+        ({"leader": NOBODY}, "node 2 follows no leader: the others do not hear it"),
     ],
 )
 def test_if_a_voter_is_away_no_other_may_fail(known, what):
-    found = told(board2=known)
+    found = told(node2=known)
     whats = [problem["what"] for problem in found["problems"]]
     assert whats[0] == what and "with one less" in whats[1]
     assert found["state"] == status.DEGRADED and found["may_fail"] == 0
 
 
-def test_a_simulated_board_without_power_can_be_switched_on():
-    found = told(counts=COUNTS | {"switched_off": [2]}, board2={"silent": True})
+def test_a_simulated_node_without_power_can_be_switched_on():
+    found = told(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
     assert found["problems"][0] == {
-        "what": "board 2 is switched off",
+        "what": "node 2 is switched off",
         "do": "'raftnow fault start 2' switches it on",
     }
 
 
 def test_a_voter_that_follows_an_old_leader_does_not_count():
-    assert told(board2={"leader": 3})["may_fail"] == 0
+    assert told(node2={"leader": 3})["may_fail"] == 0
 
 
 def test_without_a_majority_it_is_down():
-    found = told(None, board2={"silent": True}, board3={"silent": True})
+    found = told(None, node2={"silent": True}, node3={"silent": True})
     assert found["state"] == status.DOWN
     problem = found["problems"][0]
     assert "1 of 3 voters are heard, 2 are needed" in problem["what"]
     assert "cluster recover" in problem["do"]
 
 
-def test_a_recording_is_not_mistaken_for_boards(monkeypatch):
+def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
     """The frames of a recording have valid signatures, but only a real board answers."""
     monkeypatch.setattr(status, "READ_S", 0.3)
     monkeypatch.setattr(status, "PART_S", 0.2)
@@ -224,7 +224,7 @@ def test_a_recording_is_not_mistaken_for_boards(monkeypatch):
         with cluster.link() as link:
             link.run(lambda: False, 2)
         recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
-        for node in cluster.boards:
+        for node in cluster.nodes:
             cluster.kill(node)
         cluster.sleep(1)
 
@@ -238,8 +238,8 @@ def test_a_recording_is_not_mistaken_for_boards(monkeypatch):
         found = status.look(cluster.cluster, 0.5)
     assert len(unplayed) < len(recording) - 10
     assert found["state"] == status.DOWN and found["leader"] is None
-    assert found["boards"] == []
-    assert found["problems"][0]["what"] == "no board answers"
+    assert found["nodes"] == []
+    assert found["problems"][0]["what"] == "no node answers"
 
 
 def test_a_cluster_that_does_not_report_its_members_is_degraded():
@@ -254,10 +254,10 @@ def test_a_cluster_that_does_not_report_its_members_is_degraded():
 def test_the_radio_report_says_what_to_do():
     links = [(1, 2, -50, 0.0), (2, 1, -88, 0.4), (3, 1, -60, None)]
     told = list(radio.advice(links, [4], 0.3, 6))
-    assert [text[:12] for text in told] == ["board 4 does", "board 1 miss", "the cluster "]
+    assert [text[:11] for text in told] == ["node 4 does", "node 1 miss", "the cluster"]
     loud = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, 6))
     assert len(loud) == 1 and "move to channel 1 or 11" in loud[0]
-    found = {"channel": 6, "airtime": 0.1, "boards": [1, 2], "links": links, "advice": loud}
+    found = {"channel": 6, "airtime": 0.1, "nodes": [1, 2], "links": links, "advice": loud}
     found |= {"rate": "fast", "allows": radio.allowed_rate(links)}
     shown = "\n".join(radio.lines(found))
     assert "-88 dBm 40%" in shown and loud[0] in shown
@@ -289,10 +289,10 @@ def write_and_read(demo):
     ):
         done = raftnow(demo, *words)
         assert told in done.output and done.exit_code == ("committed" not in told), done.output
-    read = json.loads(raftnow(demo, "get", "2", "--board", "2", "--json").stdout)
-    assert read["boards"]["2"]["value"] == -4
+    read = json.loads(raftnow(demo, "get", "2", "--node", "2", "--json").stdout)
+    assert read["nodes"]["2"]["value"] == -4
     watched = raftnow(demo, "watch", "--seconds", "2")
-    assert "board" in watched.stdout and not watched.stderr, watched
+    assert "node" in watched.stdout and not watched.stderr, watched
 
 
 @pytest.mark.slow
@@ -324,7 +324,7 @@ def test_backup_destroy_restore(tmp_path):
             if life == 0:
                 port = str(demo.boards.directory / "node2" / "port")
                 done = raftnow(demo, "update", "--port", port)
-                assert done.exit_code == 0 and "board 2 is back" in done.stderr, done.stderr
+                assert done.exit_code == 0 and "node 2 is back" in done.stderr, done.stderr
                 done = raftnow(demo, "logs", "--port", port)
                 assert done.exit_code == 0 and "never crashed" in done.stdout, done.stderr
             if life == 1:
@@ -347,12 +347,12 @@ class Connected:
         return json.dumps(self.config).encode()
 
 
-def test_only_the_board_with_the_newest_log_goes_on(tmp_path):
+def test_only_the_node_with_the_newest_log_goes_on(tmp_path):
     cluster = Cluster("garden", b"k" * 32, [1, 2, 3])
     found = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
     assert found.missing == [1, 3]
     for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
-        with pytest.raises(BoardError, match="connect board 2"):
+        with pytest.raises(BoardError, match="connect node 2"):
             recovery.recover(cluster, tmp_path / "file", found, Connected(**config))
     assert not (tmp_path / "file").exists(), "no generation was used up"
 
@@ -360,7 +360,7 @@ def test_only_the_board_with_the_newest_log_goes_on(tmp_path):
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
 def test_a_cluster_goes_on_without_its_majority():
-    """Three of five boards are off; the other two go on; then the three come back."""
+    """Three of five nodes are off; the other two go on; then the three come back."""
     with VirtualCluster("recovery", 5) as demo:
         path = demo.boards.directory / "cluster.toml"
         with Link.to(demo.cluster) as link:

@@ -12,7 +12,8 @@ START = {"/boot.py": b"begin()", "/main.py": b"start()"}
 
 
 class Cable:
-    """A board with its `content`, as tools.boards.serial.Board; pulled after `steps` changes."""
+    """A board with its `content`, as tools.boards.serial.SerialBoard; pulled after `steps`
+    changes."""
 
     port = "cable"
 

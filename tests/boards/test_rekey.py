@@ -58,7 +58,7 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_key_change():
             return CliRunner().invoke(cli.app, command)
 
         with Writer(Cluster.load(file)) as writer:
-            # Board 4 is stolen when it has the next key.
+            # Node 4 is stolen when it has the next key.
             for ports, lost, left in (
                 (["node4"], (), "new key yet: 1, 2, 3."),
                 (["node1"], (4,), "new key yet: 2, 3."),
@@ -83,7 +83,7 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_key_change():
         boards.start_all()
         with Link.to(Cluster.load(file)) as link:
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
-            assert link.run(lambda: {1, 2, 3} <= link.client.boards.keys(), WAIT_S)
+            assert link.run(lambda: {1, 2, 3} <= link.client.nodes.keys(), WAIT_S)
             for node in (1, 2, 3):
-                assert link.read(node, 10, STALE, COUNTS).values["key"] > 0, "board 4 is heard"
-            assert 4 not in link.client.boards
+                assert link.read(node, 10, STALE, COUNTS).values["key"] > 0, "node 4 is heard"
+            assert 4 not in link.client.nodes

@@ -15,7 +15,7 @@ import pytest
 
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.tools.boards import serial
-from raftnow.tools.boards.serial import Board, BoardError
+from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoards
 from tests.waiting import WAIT_S
@@ -62,7 +62,7 @@ def test_mpremote_resets_softly_and_hard(boards):
 
 def test_a_board_s_files(boards):
     data = bytes(range(256)) * 9
-    with Board(boards.port("board")) as board:
+    with SerialBoard(boards.port("board")) as board:
         board.run("import os; os.mkdir('/a')")
         board.write("/a/data", data)
         files = board.files()
@@ -81,7 +81,7 @@ def test_a_board_s_files(boards):
 
 
 def test_a_full_flash_is_named_and_keeps_the_old_file(boards):
-    with Board(boards.port("board")) as board:
+    with SerialBoard(boards.port("board")) as board:
         board.write("/data", b"old")
         board.run("filler = open('/filler', 'wb')")
         for size in (65536, 4096):
@@ -96,7 +96,7 @@ def test_a_full_flash_is_named_and_keeps_the_old_file(boards):
 
 
 def test_half_an_answer_is_named(boards, monkeypatch):
-    with Board(boards.port("board")) as board:
+    with SerialBoard(boards.port("board")) as board:
         board.stop()
         with monkeypatch.context() as patch:
             heard = [b"R\x01"]  # and then nothing more
@@ -110,33 +110,33 @@ def test_half_an_answer_is_named(boards, monkeypatch):
 
 def test_a_cable_that_is_pulled_is_named(boards):
     with pytest.raises(BoardError, match="is gone: plug it in again"):
-        with Board(boards.port("board")) as board:
+        with SerialBoard(boards.port("board")) as board:
             board.run("1 + 1")
             boards.unplug("board")
             board.run("1 + 1")
-    with Board(boards.port("board")) as board:
+    with SerialBoard(boards.port("board")) as board:
         assert board.run("print(1 + 1)") == "2\n"
 
 
 def test_only_one_program_has_the_port(boards):
-    with Board(boards.port("board")):
+    with SerialBoard(boards.port("board")):
         with pytest.raises(BoardError, match="another program"):
-            Board(boards.port("board"))
+            SerialBoard(boards.port("board"))
     with pytest.raises(BoardError, match="there is no board"):
-        Board("/dev/ttyNOSUCH0")
+        SerialBoard("/dev/ttyNOSUCH0")
 
 
 def test_a_slow_start_is_no_silence(boards):
     boards.add("slow", files={"/boot.py": "import time; time.sleep(4)", "/data": "mine"})
     boards.start("slow")
-    with Board(boards.port("slow")) as board:
+    with SerialBoard(boards.port("slow")) as board:
         assert board.read("/data") == b"mine"
 
 
 def test_answers_to_an_earlier_attempt_are_read_over(boards, monkeypatch):
     monkeypatch.setattr(serial, "_ATTEMPTS", (False,))
     monkeypatch.setattr(serial, "_STOPPED_S", 0)
-    with Board(boards.port("board")) as board:
+    with SerialBoard(boards.port("board")) as board:
         board.run("")
         board._is_stopped = False
         pid = boards.pid("board")
@@ -162,7 +162,7 @@ def test_a_chip_with_nothing_on_it_is_asked_only_once():
     rom.start()
     try:
         with pytest.raises(serial.NotRunning, match="no program on the board"):
-            Board(os.ttyname(port)).stop()
+            SerialBoard(os.ttyname(port)).stop()
     finally:
         is_over.set()
         rom.join()

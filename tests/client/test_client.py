@@ -51,8 +51,8 @@ def client(seed=1, key=KEY, believes=True):
     return one
 
 
-class Board:
-    """A board, whose frames come as datagrams of the collector."""
+class FakeNode:
+    """A node, whose frames come as datagrams of the collector."""
 
     def __init__(self, node, key=KEY, incarnation=1):
         self.codec = Codec(cluster_hash(NAME), KeyRing(key), node, incarnation, 1)
@@ -66,7 +66,7 @@ class Board:
         return bytes(self.batch.take())
 
     def greets(self, one, now_ms, asks, **fields):
-        """A HELLO: the board has heard the client, and `asks` for its HELLO."""
+        """A HELLO: the node has heard the client, and `asks` for its HELLO."""
         self.codec.now_ms = now_ms + self.ahead_ms
         heard = told(HELLO, one.id, epoch=one.codec.epoch, seq=one.codec.clock(now_ms))
         return self.says(HELLO, one.id, data=echo(heard, asks), **fields)
@@ -95,7 +95,7 @@ def welcome(one, ticks_ms=1):
 
 
 def sent(one):
-    """The frames that the client sends, decoded as by a board."""
+    """The frames that the client sends, decoded as by a node."""
     reader = Codec(cluster_hash(NAME), KeyRing(KEY), 1, 1, 1)
     messages = []
     for data in one.outgoing():
@@ -107,23 +107,23 @@ def sent(one):
     return messages
 
 
-def outcome(board, one, command, code, index=0, term=0, **fields):
+def outcome(node, one, command, code, index=0, term=0, **fields):
     given = {
         "dst_incarnation": one.codec.incarnation,
         "heard_epoch": one.codec.epoch,
         "request": command.request,
         **fields,
     }
-    return board.says(OUTCOME, one.id, code=code, index=index, entry_term=term, **given)
+    return node.says(OUTCOME, one.id, code=code, index=index, entry_term=term, **given)
 
 
-def opened(one, board, session=6, now_ms=0):
-    """Open a session through `board`, by a first command."""
-    command = one.set(board.codec.src, 4, 1, now_ms)
+def opened(one, node, session=6, now_ms=0):
+    """Open a session through `node`, by a first command."""
+    command = one.set(node.codec.src, 4, 1, now_ms)
     (forward,) = sent(one)
     assert forward.kind == OPEN_SESSION and forward.data[0] == one.id
-    one.datagram(outcome(board, one, forward, COMMITTED, session, 1), now_ms)
-    one.datagram(outcome(board, one, command, COMMITTED, session + 1, 1), now_ms)
+    one.datagram(outcome(node, one, forward, COMMITTED, session, 1), now_ms)
+    one.datagram(outcome(node, one, command, COMMITTED, session + 1, 1), now_ms)
     assert command.state == requests.DONE
     sent(one)
     one.finished()
@@ -147,46 +147,46 @@ def test_it_subscribes_each_second_and_more_often_until_the_collector_answers():
 
 
 def test_a_command_from_hello_and_session_to_committed():
-    one, board = client(believes=False), Board(3)
+    one, node = client(believes=False), FakeNode(3)
     command = one.set(3, 2, 34, 0)
     (opening,) = sent(one)
     assert (opening.type, opening.dst, opening.kind) == (FORWARD, 3, OPEN_SESSION)
     assert opening.data == client_name(one.id, one.codec.incarnation, one.codec.epoch)
     assert "open a session" in command.text
 
-    one.datagram(board.greets(one, 20, True), 20)
+    one.datagram(node.greets(one, 20, True), 20)
     hello, again = sent(one)
-    assert hello.type == HELLO and find_echo(hello, board.codec) == (board.codec.seq, 0)
+    assert hello.type == HELLO and find_echo(hello, node.codec) == (node.codec.seq, 0)
     assert (again.type, again.request, again.data) == (FORWARD, opening.request, opening.data)
     assert again.seq > hello.seq > opening.seq
 
-    one.datagram(outcome(board, one, opening, COMMITTED, 8, 4), 22)
+    one.datagram(outcome(node, one, opening, COMMITTED, 8, 4), 22)
     (forward,) = sent(one)
     assert (forward.kind, forward.request) == (SESSION_COMMAND, command.request)
     assert forward.data == commands_entry(8, 1, 0, set_command(2, 34))
-    one.datagram(outcome(board, one, command, ACCEPTED, 9, 4), 30)
+    one.datagram(outcome(node, one, command, ACCEPTED, 9, 4), 30)
     assert (command.state, command.log_index, command.log_term) == (requests.IN_LOG, 9, 4)
-    one.datagram(outcome(board, one, command, COMMITTED, 9, 4), 41)
+    one.datagram(outcome(node, one, command, COMMITTED, 9, 4), 41)
     assert command.finished and command.text == "committed as entry 9 in 41 ms"
     assert one.finished() == [command] and one.finished() == []
 
 
 def test_a_command_is_repeated_until_its_outcome_arrives():
     """The answer that it is in the log is not the outcome."""
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     command = one.set(3, 0, 1, 0)
     sent(one)
     times = []
     for now_ms in range(10, 2000, 10):
         if now_ms == 800:
-            one.datagram(outcome(board, one, command, ACCEPTED, 5, 1), now_ms)
+            one.datagram(outcome(node, one, command, ACCEPTED, 5, 1), now_ms)
         one.tick(now_ms)
         times += [now_ms for m in sent(one) if m.type == FORWARD]
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
 
 
-def test_a_command_that_no_board_accepted_is_certainly_rejected():
+def test_a_command_that_no_node_accepted_is_certainly_rejected():
     """A command before there is a session, and an order before the HELLO."""
     one = client()
     command, order = one.set(3, 0, 1, 0), one.order(4, ORDER_TRANSFER, 5, 0)
@@ -200,20 +200,20 @@ def test_a_command_that_no_board_accepted_is_certainly_rejected():
 
 
 def test_an_unanswered_command_is_unknown():
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     command = one.set(3, 0, 1, 0)
     one.tick(5000)
     assert command.state == requests.UNSURE and "may still be committed" in command.text
-    late = outcome(board, one, command, COMMITTED, 9, 4)
+    late = outcome(node, one, command, COMMITTED, 9, 4)
     one.datagram(late, 5100)
     assert command.state == requests.UNSURE
 
 
 def test_a_command_with_unknown_outcome_keeps_its_number_when_repeated():
-    """The first board may have applied it. The session prevents that it is applied twice."""
-    one, boards = client(), {3: Board(3), 4: Board(4)}
-    opened(one, boards[3])
+    """The first node may have applied it. The session prevents that it is applied twice."""
+    one, nodes = client(), {3: FakeNode(3), 4: FakeNode(4)}
+    opened(one, nodes[3])
     command = one.set(3, 0, 1, 0)
     (first,) = sent(one)
     one.tick(5000)
@@ -222,87 +222,87 @@ def test_a_command_with_unknown_outcome_keeps_its_number_when_repeated():
     one.retry(command, 4, 6000)
     (again,) = sent(one)
     assert (again.dst, again.data) == (4, first.data)
-    one.datagram(outcome(boards[4], one, command, BAD_COMMAND), 6010)
-    assert command.state == requests.UNSURE, "the first board may have applied it"
+    one.datagram(outcome(nodes[4], one, command, BAD_COMMAND), 6010)
+    assert command.state == requests.UNSURE, "the first node may have applied it"
     one.retry(command, 4, 7000)
-    one.datagram(outcome(boards[4], one, command, COMMITTED, 9, 4), 7010)
+    one.datagram(outcome(nodes[4], one, command, COMMITTED, 9, 4), 7010)
     assert command.state == requests.DONE and one.finished() == [command, command]
     with pytest.raises(ValueError, match="too late"):
         one.retry(command, 3, 8000)
 
 
-def test_a_change_for_any_board_is_sent_to_one_board_after_the_other():
-    one, boards = client(), {node: Board(node) for node in (3, 4, 5)}
+def test_a_change_for_any_node_is_sent_to_one_node_after_the_other():
+    one, nodes = client(), {node: FakeNode(node) for node in (3, 4, 5)}
     command = one.set(None, 0, 1, 0)
     assert sent(one) == [] and command.text == "waiting for a leader"
-    one.datagram(boards[3].says(APPEND, EVERYONE, term=1), 10)
+    one.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 10)
     assert command.node == 3 and sent(one)[0].kind == OPEN_SESSION
-    one.datagram(outcome(boards[3], one, command, COMMITTED, 6, 1, request=command.request + 1), 20)
+    one.datagram(outcome(nodes[3], one, command, COMMITTED, 6, 1, request=command.request + 1), 20)
     (first,) = sent(one)
-    one.datagram(boards[4].says(ACK, 3, term=1), 200)
+    one.datagram(nodes[4].says(ACK, 3, term=1), 200)
     one.tick(270)
     again = [m for m in sent(one) if m.type == FORWARD]
     assert [(m.dst, m.data) for m in again] == [(4, first.data)], "3 has said nothing"
-    one.datagram(boards[5].says(APPEND, EVERYONE, term=2), 300)
+    one.datagram(nodes[5].says(APPEND, EVERYONE, term=2), 300)
     again = [m for m in sent(one) if m.type == FORWARD]
     assert [(m.dst, m.data) for m in again] == [(5, first.data)], "a new leader gets it at once"
-    one.datagram(outcome(boards[4], one, command, COMMITTED, 9, 2), 310)
+    one.datagram(outcome(nodes[4], one, command, COMMITTED, 9, 2), 310)
     assert command.text == "committed as entry 9 in 310 ms", (
-        "the outcome counts, whatever board sends it"
+        "the outcome counts, whatever node sends it"
     )
 
 
-def test_a_change_in_the_leaders_log_is_not_sent_to_another_board():
-    one, boards = client(), {node: Board(node) for node in (3, 4)}
-    one.datagram(boards[3].says(APPEND, EVERYONE, term=1), 0)
-    opened(one, boards[3])
+def test_a_change_in_the_leaders_log_is_not_sent_to_another_node():
+    one, nodes = client(), {node: FakeNode(node) for node in (3, 4)}
+    one.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 0)
+    opened(one, nodes[3])
     command = one.set(None, 0, 1, 0)
     for now_ms in range(0, 1000, 250):
-        one.datagram(outcome(boards[3], one, command, ACCEPTED, 9, 1), now_ms + 10)
-        one.datagram(boards[4].says(ACK, 3, term=1), now_ms + 20)
+        one.datagram(outcome(nodes[3], one, command, ACCEPTED, 9, 1), now_ms + 10)
+        one.datagram(nodes[4].says(ACK, 3, term=1), now_ms + 20)
         one.tick(now_ms + 250)
         assert [m.dst for m in sent(one) if m.type == FORWARD][-1] == 3
 
 
-def test_if_only_the_boards_hear_the_leader_one_of_them_is_asked():
-    one, board = client(), Board(3)
+def test_if_only_the_nodes_hear_the_leader_one_of_them_is_asked():
+    one, node = client(), FakeNode(3)
     command = one.set(None, 0, 1, 0)
     for now_ms in range(0, 300, 50):
-        one.datagram(board.says(ACK, 5, term=1), now_ms)
+        one.datagram(node.says(ACK, 5, term=1), now_ms)
         one.tick(now_ms)
     assert command.node == 3
 
 
-def test_a_change_for_any_board_waits_for_a_leader():
-    one, board = client(), Board(3)
-    one.datagram(board.says(APPEND, EVERYONE, term=1), 0)
-    opened(one, board)
+def test_a_change_for_any_node_waits_for_a_leader():
+    one, node = client(), FakeNode(3)
+    one.datagram(node.says(APPEND, EVERYONE, term=1), 0)
+    opened(one, node)
     command = one.set(None, 0, 1, 2000)
     for now_ms in range(2000, 7001, 100):
-        one.datagram(board.says(POLL, 4, request=1, offset=0), now_ms)
+        one.datagram(node.says(POLL, 4, request=1, offset=0), now_ms)
         one.tick(now_ms)
     assert command.text == "rejected: there was no leader within 5 s, nothing was changed"
     assert not [m for m in sent(one) if m.type == FORWARD]
 
 
-def test_if_a_restarted_board_refuses_a_command_the_outcome_is_unknown():
-    """Found by the simulator: the board had appended the command before it lost its power."""
-    one, board = client(), Board(3)
+def test_if_a_restarted_node_refuses_a_command_the_outcome_is_unknown():
+    """Found by the simulator: the node had appended the command before it lost its power."""
+    one, node = client(), FakeNode(3)
     command = one.set(3, 0, 1, 0)
     (opening,) = sent(one)
     one._introduced(3, 1, 5)
-    one.datagram(outcome(board, one, opening, COMMITTED, 6, 1), 10)
+    one.datagram(outcome(node, one, opening, COMMITTED, 6, 1), 10)
     one._introduced(3, 2, 20)
-    one.datagram(outcome(board, one, command, BUSY), 30)
+    one.datagram(outcome(node, one, command, BUSY), 30)
     assert command.state == requests.UNSURE
     first = one.set(3, 0, 2, 40)
-    one.datagram(outcome(board, one, first, BUSY), 50)
+    one.datagram(outcome(node, one, first, BUSY), 50)
     assert first.state == requests.REFUSED
 
 
 def test_a_session_remembers_a_command_that_may_be_repeated():
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     one.set(3, 0, 1, 0)
     one.tick(5000)
     sent(one)
@@ -312,26 +312,26 @@ def test_a_session_remembers_a_command_that_may_be_repeated():
 
 
 def test_a_closed_session_is_opened_again_and_the_command_goes_on():
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     command = one.set(3, 0, 7, 0)
     sent(one)
-    one.datagram(outcome(board, one, command, NO_SESSION), 10)
+    one.datagram(outcome(node, one, command, NO_SESSION), 10)
     (opening,) = sent(one)
     assert opening.kind == OPEN_SESSION
-    one.datagram(outcome(board, one, opening, COMMITTED, 20, 1), 20)
+    one.datagram(outcome(node, one, opening, COMMITTED, 20, 1), 20)
     (forward,) = sent(one)
     assert forward.data == commands_entry(20, 1, 0, set_command(0, 7))
-    one.datagram(outcome(board, one, command, COMMITTED, 21, 1), 30)
+    one.datagram(outcome(node, one, command, COMMITTED, 21, 1), 30)
     assert command.state == requests.DONE
 
 
 def test_no_more_commands_at_once_than_a_session_remembers():
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     commands = [one.set(3, 0, n, 0) for n in range(WINDOW + 3)]
     assert len(sent(one)) == WINDOW
-    one.datagram(outcome(board, one, commands[0], COMMITTED, 9, 1), 10)
+    one.datagram(outcome(node, one, commands[0], COMMITTED, 9, 1), 10)
     one.tick(260)
     numbers = {m.data[4] for m in sent(one) if m.type == FORWARD}
     assert max(numbers) == WINDOW + 2, (
@@ -344,27 +344,27 @@ def test_no_more_commands_at_once_than_a_session_remembers():
     [(BAD_COMMAND, requests.REFUSED), (99, requests.REFUSED), (UNKNOWN, requests.UNSURE)],
 )
 def test_outcomes_that_are_final(code, state):
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     command = one.set(3, 500, 1, 0)
-    one.datagram(outcome(board, one, command, code), 10)
+    one.datagram(outcome(node, one, command, code), 10)
     assert command.state == state and command.text
 
 
 @pytest.mark.parametrize("fields", [{"heard_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
 def test_an_outcome_for_another_pc_answers_nothing(fields):
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     command = one.set(3, 0, 1, 0)
-    one.datagram(outcome(board, one, command, COMMITTED, 9, 4, **fields), 10)
+    one.datagram(outcome(node, one, command, COMMITTED, 9, 4, **fields), 10)
     assert command.state == requests.SENT
-    one.datagram(outcome(Board(4), one, command, COMMITTED, 9, 4), 10)
+    one.datagram(outcome(FakeNode(4), one, command, COMMITTED, 9, 4), 10)
     assert command.state == requests.SENT
 
 
 @pytest.mark.parametrize(
     "node, place, value, word",
-    [(0, 0, 0, "board"), (224, 0, 0, "board"), (1, 70000, 0, "a place"), (1, 0, 1 << 31, "2147")],
+    [(0, 0, 0, "node"), (224, 0, 0, "node"), (1, 70000, 0, "a place"), (1, 0, 1 << 31, "2147")],
 )
 def test_a_number_out_of_range_is_explained_and_not_sent(node, place, value, word):
     one = client()
@@ -375,16 +375,16 @@ def test_a_number_out_of_range_is_explained_and_not_sent(node, place, value, wor
 
 def test_if_another_pc_has_our_id_we_draw_a_new_one():
     """A command goes on in its session. The outcome of an order stays unknown."""
-    one, board = client(), Board(3)
-    opened(one, board)
+    one, node = client(), FakeNode(3)
+    opened(one, node)
     before = one.id
     command = one.set(3, 0, 1, 0)
     order = one.order(3, ORDER_TRANSFER, 4, 0)
-    other = Board(before, incarnation=one.codec.incarnation ^ 1)
+    other = FakeNode(before, incarnation=one.codec.incarnation ^ 1)
     one.datagram(other.says(POLL, 1, request=1, offset=0), 10)
     assert one.id != before
     assert order.state == requests.UNSURE and command.state == requests.SENT
-    one.datagram(outcome(board, one, command, COMMITTED, 9, 4), 20)
+    one.datagram(outcome(node, one, command, COMMITTED, 9, 4), 20)
     assert command.state == requests.DONE
 
 
@@ -398,9 +398,9 @@ def test_a_collector_that_forgot_this_pc_is_not_silent():
 
 
 def test_frames_with_a_wrong_key_are_counted_and_ignored():
-    one, board = client(), Board(3, key=b"another key, 32 bytes long......")
-    one.datagram(board.says(APPEND, EVERYONE, term=1), 10)
-    assert one.wrong_key_frames == 1 and one.boards == {}
+    one, node = client(), FakeNode(3, key=b"another key, 32 bytes long......")
+    one.datagram(node.says(APPEND, EVERYONE, term=1), 10)
+    assert one.wrong_key_frames == 1 and one.nodes == {}
     (heard,) = one.heard()
     assert heard.message is None and heard.reason == "tag"
 
@@ -418,35 +418,35 @@ def poll_in(one, at_ms, has_collector=True):
 
 def test_polls_use_only_their_share_of_the_airtime():
     one = client()
-    boards = [Board(node) for node in range(1, 6)]
+    nodes = [FakeNode(node_id) for node_id in range(1, 6)]
     used_us = 0
     for now_ms in range(0, 20000, 5):
-        if now_ms % 50 == 0:  # every board always has news
-            for board in boards:
-                one.datagram(board.says(ACK, 1, applied_index=now_ms, digest=1), now_ms)
+        if now_ms % 50 == 0:  # every node always has news
+            for node in nodes:
+                one.datagram(node.says(ACK, 1, applied_index=now_ms, digest=1), now_ms)
         poll = poll_in(one, now_ms)
         if poll is not None:
             values = [1000] * 26
-            status = boards[poll.dst - 1].status(one.id, poll.request, values)
+            status = nodes[poll.dst - 1].status(one.id, poll.request, values)
             one.datagram(status, now_ms + 3)
             used_us += airtime_us(34, FAR) + airtime_us(len(status) - 20, FAR)
     assert 0.7 * 0.02 < used_us / 20e6 <= 0.02
 
 
 def test_a_database_that_changes_often_arrives_whole():
-    one, boards = client(), [Board(node) for node in range(1, 6)]
+    one, nodes = client(), [FakeNode(node_id) for node_id in range(1, 6)]
     whole = 0
     for now_ms in range(0, 30000, 5):
         index = 1 + now_ms // 200  # a change each 200 ms, in a database of three pieces
         values = {place: "%040d" % index for place in range(10)}
         if now_ms % 50 == 0:
             digest = holding(values).digest()
-            for board in boards:
-                one.datagram(board.says(ACK, 1, applied_index=index, digest=digest), now_ms)
+            for node in nodes:
+                one.datagram(node.says(ACK, 1, applied_index=index, digest=digest), now_ms)
         poll = poll_in(one, now_ms)
         while poll is not None:
             fields = poll.request, values, poll.offset, FREE_IN_STATUS
-            answer = boards[poll.dst - 1].status(one.id, *fields, applied_index=index)
+            answer = nodes[poll.dst - 1].status(one.id, *fields, applied_index=index)
             one.datagram(answer, now_ms)
             poll = next((m for m in sent(one) if m.type == POLL), None)
         whole += sum(frame.database is not None for frame in one.heard())
@@ -454,64 +454,64 @@ def test_a_database_that_changes_often_arrives_whole():
 
 
 def test_no_polls_without_a_collector():
-    one, board = client(), Board(3)
+    one, node = client(), FakeNode(3)
     assert poll_in(one, 0) is None
-    one.datagram(board.says(ACK, 1, applied_index=1), 10)
+    one.datagram(node.says(ACK, 1, applied_index=1), 10)
     assert poll_in(one, 20).dst == 3
     assert poll_in(one, 160) is None
     assert poll_in(one, 9000, has_collector=False) is None  # the collector is silent
 
 
-def test_a_board_with_news_is_polled_before_its_turn():
-    one, boards = client(), {node: Board(node) for node in (1, 2, 3)}
+def test_a_node_with_news_is_polled_before_its_turn():
+    one, nodes = client(), {node_id: FakeNode(node_id) for node_id in (1, 2, 3)}
     digest = holding([0] * 5).digest()
     now_ms = 0
-    for board in boards.values():
-        one.datagram(board.says(ACK, 1, applied_index=7, digest=digest), now_ms)
+    for node in nodes.values():
+        one.datagram(node.says(ACK, 1, applied_index=7, digest=digest), now_ms)
     asked = []
     for _ in range(12):
         now_ms += 300
         poll = poll_in(one, now_ms)
         asked.append((poll.dst, poll.part))
-        one.datagram(boards[poll.dst].status(one.id, poll.request, [0] * 5), now_ms)
+        one.datagram(nodes[poll.dst].status(one.id, poll.request, [0] * 5), now_ms)
     assert {part for _, part in asked[:3]} == {DATABASE}
-    assert set(asked) == {(node, part) for node in boards for part in (DATABASE, *TURNS)}
+    assert set(asked) == {(node_id, part) for node_id in nodes for part in (DATABASE, *TURNS)}
     assert poll_in(one, now_ms + 200) is None
-    one.datagram(boards[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
+    one.datagram(nodes[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
     poll = poll_in(one, now_ms + 600)
     assert (poll.dst, poll.part) == (2, DATABASE)
 
 
-def answer(one, board, values, offset=0, size=None, **fields):
-    """Read from `board`, which answers with a piece of `values`."""
-    one.read(board.codec.src, 0, STALE)
+def answer(one, node, values, offset=0, size=None, **fields):
+    """Read from `node`, which answers with a piece of `values`."""
+    one.read(node.codec.src, 0, STALE)
     poll = sent(one)[-1]
-    one.datagram(board.status(one.id, poll.request, values, offset, size, **fields), 0)
+    one.datagram(node.status(one.id, poll.request, values, offset, size, **fields), 0)
 
 
 def test_recorded_frames_do_not_look_like_a_cluster():
     """Neither frames, nor answers to a PC that had our id yesterday."""
-    one, board = client(believes=False), Board(3)
-    recorded = [board.says(APPEND, EVERYONE, term=1), board.greets(client(2), 0, False)]
+    one, node = client(believes=False), FakeNode(3)
+    recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(client(2), 0, False)]
     for now_ms in range(0, 10_000, 50):
         one.datagram(recorded[now_ms // 50 % 2], now_ms)
         one.tick(now_ms)
-    assert not one.boards and one.leader is None
+    assert not one.nodes and one.leader is None
     assert {heard.reason for heard in one.heard() if not heard.ours} == {"unverified"}
 
 
 def test_frames_that_are_two_seconds_late_are_ignored():
-    one, board = client(believes=False), Board(3)
-    board.ahead_ms = 777_000
+    one, node = client(believes=False), FakeNode(3)
+    node.ahead_ms = 777_000
 
     def hears(term, said_ms, now_ms):
-        board.codec.now_ms = said_ms + board.ahead_ms
-        one.datagram(board.says(APPEND, EVERYONE, term=term), now_ms)
+        node.codec.now_ms = said_ms + node.ahead_ms
+        one.datagram(node.says(APPEND, EVERYONE, term=term), now_ms)
 
     hears(1, 100, 100)
     (question,) = sent(one)
     assert question.type == HELLO and question.dst == 3 and one.leader is None
-    one.datagram(board.greets(one, 110, False), 115)
+    one.datagram(node.greets(one, 110, False), 115)
     hears(1, 5000, 6900)
     assert one.leader == (1, 3), "the network may be slow"
     hears(2, 8000, 10_100)
@@ -520,41 +520,41 @@ def test_frames_that_are_two_seconds_late_are_ignored():
 
 def test_a_leader_is_known_as_soon_as_it_answers():
     """Waiting for its next heartbeat would delay the first command by 50 ms."""
-    one, board = client(believes=False), Board(3)
-    one.datagram(board.says(APPEND, EVERYONE, term=4), 10)
+    one, node = client(believes=False), FakeNode(3)
+    one.datagram(node.says(APPEND, EVERYONE, term=4), 10)
     assert one.leader is None
-    one.datagram(board.greets(one, 20, False, term=4), 20)
+    one.datagram(node.greets(one, 20, False, term=4), 20)
     assert one.leader == (4, 3)
 
 
 def test_an_answer_to_another_pc_is_ignored():
-    one, board = client(), Board(3)
-    recorded = board.status(one.id, 77, [6, 6, 6])
-    answer(one, board, [1, 2, 3])
+    one, node = client(), FakeNode(3)
+    recorded = node.status(one.id, 77, [6, 6, 6])
+    answer(one, node, [1, 2, 3])
     one.datagram(recorded, 10)
-    one.datagram(board.status(one.id + 1, 1, [6, 6, 6]), 20)
+    one.datagram(node.status(one.id + 1, 1, [6, 6, 6]), 20)
     assert one.databases() == {3: (7, {0: 1, 1: 2, 2: 3})}
 
 
 def test_a_reboot_forgets_the_database():
-    one, board = client(), Board(3)
-    answer(one, board, [1, 2, 3])
-    board.codec.epoch = 2
-    one.datagram(board.says(ACK, 1, applied_index=1), 10)
+    one, node = client(), FakeNode(3)
+    answer(one, node, [1, 2, 3])
+    node.codec.epoch = 2
+    one.datagram(node.says(ACK, 1, applied_index=1), 10)
     assert one.databases() == {}
 
 
 def test_a_database_in_pieces():
-    one, board = client(), Board(3)
+    one, node = client(), FakeNode(3)
     values = [1000 + i for i in range(70)]
-    one.datagram(board.says(ACK, 1, applied_index=1), 0)
+    one.datagram(node.says(ACK, 1, applied_index=1), 0)
     now_ms, offsets = 0, []
     while not one.databases() and now_ms < 3000:
         now_ms += 10
         poll = poll_in(one, now_ms)
         if poll is not None:
             offsets.append(poll.offset)
-            piece = board.status(one.id, poll.request, values, poll.offset, 150)
+            piece = node.status(one.id, poll.request, values, poll.offset, 150)
             one.datagram(piece, now_ms)
     assert offsets == [0, 150, 300]
     assert one.databases() == {3: (7, dict(enumerate(values)))}
@@ -563,33 +563,33 @@ def test_a_database_in_pieces():
 
 
 def test_pieces_of_two_applied_indexes_are_never_joined():
-    one, board = client(), Board(3)
+    one, node = client(), FakeNode(3)
     old, new = [1000] * 40, [2000] * 40
     request = one.read(3, 0, STALE).request
-    one.datagram(board.status(one.id, request, old, 0, 120), 0)
-    one.datagram(board.status(one.id, request, new, 120, 120, applied_index=8), 0)
+    one.datagram(node.status(one.id, request, old, 0, 120), 0)
+    one.datagram(node.status(one.id, request, new, 120, 120, applied_index=8), 0)
     assert one.databases() == {}
     for offset in (0, 120):
-        one.datagram(board.status(one.id, request, new, offset, 120, applied_index=8), 0)
+        one.datagram(node.status(one.id, request, new, offset, 120, applied_index=8), 0)
     assert one.databases() == {3: (8, dict(enumerate(new)))}
 
 
 def test_a_database_with_a_wrong_digest_is_refused():
-    one, board = client(), Board(3)
-    answer(one, board, [1, 2, 3], digest=12345)
+    one, node = client(), FakeNode(3)
+    answer(one, node, [1, 2, 3], digest=12345)
     assert one.databases() == {}
 
 
 def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart():
-    one, board = client(), Board(3)
-    datagrams = [board.says(ACK, 1) for _ in range(200)]
+    one, node = client(), FakeNode(3)
+    datagrams = [node.says(ACK, 1) for _ in range(200)]
     for i in (0, 1, 4, 3, 150):
         one.datagram(datagrams[i], 0)
     assert one.subscription.lost == 2 - 1 + 145
     for ticks_ms in (9000, 50):
         one.subscription.subscribe()
         one.datagram(welcome(one, ticks_ms), 0)
-    one.datagram(Board(3).says(ACK, 1), 0)
+    one.datagram(FakeNode(3).says(ACK, 1), 0)
     assert one.subscription.lost == 146
 
 
@@ -601,11 +601,11 @@ def test_refused_frames_are_counted_and_explained():
     assert "200" in one.subscription.refusal
 
 
-def test_the_old_version_of_a_board_is_forgotten_after_its_update():
-    one, board = client(), Board(3)
+def test_the_old_version_of_a_node_is_forgotten_after_its_update():
+    one, node = client(), FakeNode(3)
     frame = bytes([VERSION + 1 << 4, 1, *cluster_hash(NAME).to_bytes(2, "little"), 3]) + bytes(40)
-    board.batch.add(1, -50, b"\2\0\0\0\0\1", frame, len(frame))
-    one.datagram(bytes(board.batch.take()), 0)
+    node.batch.add(1, -50, b"\2\0\0\0\0\1", frame, len(frame))
+    one.datagram(bytes(node.batch.take()), 0)
     assert one.other_versions == {3: VERSION + 1}
-    one.datagram(board.says(ACK, 1), 0)
+    one.datagram(node.says(ACK, 1), 0)
     assert one.other_versions == {}

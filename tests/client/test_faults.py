@@ -1,4 +1,4 @@
-"""Faults that a user can cause: their words, and that boards end them by themselves."""
+"""Faults that a user can cause: their words, and that nodes end them by themselves."""
 
 import subprocess
 import sys
@@ -44,7 +44,7 @@ def test_stories_write_faults_with_other_signs():
     [
         ("", "no such fault"),
         ("mutee 3", "only mute, deafen"),
-        ("mute", "which board"),
+        ("mute", "which node"),
         ("mute 300", "1 to 223"),
         ("pause 3 500", "500 ms"),
         ("mute 3 3", "only once"),
@@ -79,10 +79,10 @@ def test_an_impossible_fault_is_explained(text, why):
 
 
 class Orders:
-    """Replaces a Client: notes the faults that boards get."""
+    """Replaces a Client: notes the faults that nodes get."""
 
     def __init__(self):
-        self.boards = dict.fromkeys((1, 2, 3, 4))
+        self.nodes = dict.fromkeys((1, 2, 3, 4))
         self.leader = None
         self.faults = []
 
@@ -91,7 +91,7 @@ class Orders:
         return words
 
 
-def test_in_a_partition_each_board_ignores_the_other_groups():
+def test_in_a_partition_each_node_ignores_the_other_groups():
     client = Orders()
     FaultInjector(client).do(parse("partition 1 2 | 3 4"), 0)
     what = KINDS["deafen"][1]
@@ -115,7 +115,7 @@ def test_requests_are_named_after_the_fault_that_the_user_asked_for(text):
 
 
 def test_a_pc_cannot_switch_real_boards_off():
-    for text, why in (("kill 3", "simulated boards"), ("transfer 3", "needs a leader")):
+    for text, why in (("kill 3", "simulated nodes"), ("transfer 3", "needs a leader")):
         with pytest.raises(FaultError, match=why):
             FaultInjector(Orders()).do(parse(text), 0)
 
@@ -140,16 +140,16 @@ with Link.to(Cluster.load(sys.argv[1])) as link:
 def test_a_mute_leader_is_replaced_and_recovers_without_the_pc():
     with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
         old = link.wait_leader(WAIT_S)
-        path = str(running.boards.directory / "cluster.toml")
+        path = str(running.nodes.directory / "cluster.toml")
         command = [sys.executable, "-c", GONE, path, "mute %d for 2 s" % old]
         done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S)
-        assert done.stdout == "board %d: done\n" % old, done.stderr
+        assert done.stdout == "node %d: done\n" % old, done.stderr
         assert link.wait_leader(WAIT_S, other_than=old) != old
-        seen = link.client.boards[old]
+        seen = link.client.nodes[old]
         muted_ms = seen.heard_ms
         assert link.run(lambda: seen.heard_ms > muted_ms + 1000, WAIT_S)
-        assert running.boards.boots(running.board(old)) == 1
+        assert running.nodes.boots(running.node(old)) == 1
         words = ["fault", "reboot", str(old), "--cluster", path]
         done = CliRunner().invoke(cli.app, words)
         assert done.exit_code == 0, done.output
-        assert link.run(lambda: running.boards.boots(running.board(old)) == 2, WAIT_S)
+        assert link.run(lambda: running.nodes.boots(running.node(old)) == 2, WAIT_S)

@@ -1,4 +1,4 @@
-"""What a person reads about the board that serves the home's broker."""
+"""What a person reads about the node that serves the home's broker."""
 
 import pytest
 
@@ -18,10 +18,10 @@ from raftnow.host_ui.client.cluster import Cluster
 KNOWN = Cluster("demo", b"0" * 32, [1], home={"wifi": "Home", "broker": "10.0.0.5", "user": "me"})
 
 
-def test_which_board_serves_the_broker_and_since_when():
+def test_which_node_serves_the_broker_and_since_when():
     described = home.described(KNOWN, (3, 6, SERVES, 3723))
     assert described["what"] is None
-    text = "board 3 serves the broker at 10.0.0.5, on channel 6, since 1:02:03"
+    text = "node 3 serves the broker at 10.0.0.5, on channel 6, since 1:02:03"
     assert home.line(described) == text
     assert home.described(KNOWN, None) is None
 
@@ -31,16 +31,16 @@ def test_which_board_serves_the_broker_and_since_when():
     [
         (NO_ROUTER, 201, "finds the Wi-Fi Home"),
         (NO_ROUTER, 202, "refuses the password of the Wi-Fi Home"),
-        (NO_ROUTER, 5, "refuses the boards: Wi-Fi's reason 5"),
+        (NO_ROUTER, 5, "refuses the nodes: Wi-Fi's reason 5"),
         (NEEDED, 0, "the majority cannot spare it"),
         (FAR_CHANNEL, 11, "on channel 11"),
         (NO_BROKER, 0, "10.0.0.5 does not answer"),
         (REFUSED, 0x87, "refuses the user 'me'"),
         (REFUSED, 0x8E, "another cluster with the same name"),
         (REFUSED, 0x97, "code 151"),
-        (FAILED, 0, "board 3 cannot"),
+        (FAILED, 0, "node 3 cannot"),
         (TRIES, 0, "yet"),
-        (99, 0, "board 3 cannot"),
+        (99, 0, "node 3 cannot"),
     ],
 )
 def test_what_is_wrong_and_what_to_do(kind, number, what):

@@ -74,7 +74,7 @@ def test_a_new_leader_after_the_first_is_gone(cluster):
 
 @pytest.mark.parametrize("is_first", [True, False])
 def test_a_write_at_the_moment_when_the_leader_dies_goes_to_the_next_one(cluster, is_first):
-    """It is applied only once, though two boards were asked."""
+    """It is applied only once, though two nodes were asked."""
     with cluster.link() as link:
         link.wait_leader(5)
         if not is_first:  # so that it has a session
@@ -93,10 +93,10 @@ def test_a_refused_change(cluster):
         assert command.state == requests.REFUSED and "holds another value" in command.text
 
 
-def test_a_board_that_does_not_exist_is_named(cluster):
+def test_a_node_that_does_not_exist_is_named(cluster):
     with cluster.link() as link:
         for ask in (lambda: link.order(ORDER_REMOVE, 9, 5), lambda: link.transfer(9, 5)):
-            with pytest.raises(LinkError, match="there is no board 9 here, only 1, 2, 3, 4, 5"):
+            with pytest.raises(LinkError, match="there is no node 9 here, only 1, 2, 3, 4, 5"):
                 ask()
 
 
@@ -161,7 +161,7 @@ def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypat
         assert link.run(lambda: "nothing heard" in link.trouble(), 3)
 
 
-def test_at_the_start_there_is_no_trouble_until_boards_had_time(cluster):
+def test_at_the_start_there_is_no_trouble_until_nodes_had_time(cluster):
     with cluster.link() as link:
         troubles = set()
         link.run(lambda: troubles.add(link.trouble()) or link.leader() is not None, 5)

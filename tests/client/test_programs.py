@@ -1,4 +1,4 @@
-"""A PC sends a program to all boards: real drivers, and a simulated radio."""
+"""A PC sends a program to all nodes: real drivers, and a simulated radio."""
 
 import pytest
 
@@ -24,19 +24,19 @@ ERASE_MS = 60
 
 
 class Workshop(Testbed):
-    """`n` boards and a PC. Each receiver misses the share `loss` of the frames."""
+    """`n` nodes and a PC. Each receiver misses the share `loss` of the frames."""
 
     def __init__(self, n=5, loss=0.0):
         super().__init__(n, gather_ms=1000)
         self.loss = loss
         self.rng = Rng(n)
         self.drop = lambda message, to: self.is_lost()
-        self.has_collector = True  # False: the PC and the boards do not hear each other
+        self.has_collector = True  # False: the PC and the nodes do not hear each other
         self.from_pc = []
-        self.erased_ms = {}  # board: until when it erases a flash sector
+        self.erased_ms = {}  # node: until when it erases a flash sector
         self.batch = protocol.Batch()
         self.client = Client("demo", KEY, lambda size: bytes([7] * size))
-        self.boot(*self.boards)
+        self.boot(*self.nodes)
         self.run(2000)
 
     def is_lost(self):
@@ -52,23 +52,23 @@ class Workshop(Testbed):
         """Run until `until()` is true; False if that takes longer than `ms`."""
         for _ in range(ms // self.step_ms):
             self.now_ms += self.step_ms
-            for board in self.on():
-                if self.now_ms >= self.erased_ms.get(board.number, 0):
-                    board.driver.step()
+            for node in self.on():
+                if self.now_ms >= self.erased_ms.get(node.number, 0):
+                    node.driver.step()
             self.client.tick(self.now_ms)
             for datagram in self.client.outgoing():
                 if self.has_collector and protocol.kind_of(datagram) == protocol.SEND:
                     frame = datagram[protocol.CONTENT_AT : -TAG_SIZE]
                     self.from_pc.append(frame)
-                    for board in self.on():
+                    for node in self.on():
                         if not self.is_lost():
-                            board.radio.heard.append(frame)
+                            node.radio.heard.append(frame)
             if until():
                 return True
         return False
 
     def push(self, image):
-        return Push(self.client, number_of(image), image, list(self.boards))
+        return Push(self.client, number_of(image), image, list(self.nodes))
 
     def order(self, image, order=ORDER_RUN):
         """The order that follows a push, as a generator: it yields True at the end."""
@@ -92,10 +92,10 @@ class Workshop(Testbed):
         yield from self.order(image, order)
 
     def programs(self):
-        return {board.driver.programs.runs for board in self.on()}
+        return {node.driver.programs.runs for node in self.on()}
 
     def is_one(self):
-        """True if all boards run the program of their leader."""
+        """True if all nodes run the program of their leader."""
         leader = self.leader()
         return leader and self.programs() == {leader.raft.sessions.shared[metadata.APP]}
 
@@ -114,7 +114,7 @@ def workshop(monkeypatch):
     made = []
 
     def slow(incoming, offset, data):
-        """The file system erases a sector before it writes; the board does nothing meanwhile."""
+        """The file system erases a sector before it writes; the node does nothing meanwhile."""
         if incoming.lacks(offset) and incoming._count % PIECES_A_SECTOR == 0:
             number = next(b.number for b in made[-1].on() if b.files is incoming._files)
             made[-1].erased_ms[number] = made[-1].now_ms + ERASE_MS
@@ -128,7 +128,7 @@ def workshop(monkeypatch):
     return make
 
 
-def test_20_kb_reach_five_boards_in_seconds_while_a_client_writes(workshop):
+def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
     """One frame in ten is lost on each way."""
     shop = workshop(loss=0.1)
     image = image_of(b"a")
@@ -167,12 +167,12 @@ def test_a_push_that_fails_says_why(workshop):
     shop[2].off()
     push = shop.push(image_of(b"a"))
     assert shop.run(20_000, lambda: push.step(shop.now_ms))
-    what = "only 1 of 3 boards have the program, and boards 1, 2 do not answer: are they on?"
+    what = "only 1 of 3 nodes have the program, and nodes 1, 2 do not answer: are they on?"
     assert push.problem == what
 
 
 def test_a_client_waits_no_longer_than_for_an_erase(workshop):
-    """All boards erase at the same moment, as the same piece begins a sector on each."""
+    """All nodes erase at the same moment, as the same piece begins a sector on each."""
     shop = workshop()
     push = shop.push(image_of(b"a"))
     writes = []
@@ -187,8 +187,8 @@ def test_a_client_waits_no_longer_than_for_an_erase(workshop):
     assert len(took_ms) > 50 and ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
 
 
-def test_all_boards_run_one_program_in_the_end_whatever_loses_its_power(workshop):
-    """At twenty moments: a follower, the leader, the PC, all boards, or the collector."""
+def test_all_nodes_run_one_program_in_the_end_whatever_loses_its_power(workshop):
+    """At twenty moments: a follower, the leader, the PC, all nodes, or the collector."""
     shop = workshop(n=3, loss=0.05)
     runs = 0
     ended = []
@@ -215,7 +215,7 @@ def test_all_boards_run_one_program_in_the_end_whatever_loses_its_power(workshop
     assert ended.count(True) >= 15 and not all(ended)
 
 
-def test_a_board_that_was_off_gets_it_from_the_others(workshop):
+def test_a_node_that_was_off_gets_it_from_the_others(workshop):
     shop = workshop(loss=0.1)
     shop[1].off()
     shop[2].off()
@@ -229,12 +229,10 @@ def test_a_board_that_was_off_gets_it_from_the_others(workshop):
     shop.boot(1, 2)
     assert shop.run(20_000, lambda: shop.programs() == {number_of(image)})
     said = len(shop.recorded(PIECE))
-    assert said < 1.6 * program_files.pieces_of(SIZE), (
-        "a piece that one board asks for reaches both"
-    )
+    assert said < 1.6 * program_files.pieces_of(SIZE), "a piece that one node asks for reaches both"
 
 
-def test_a_push_goes_on_when_all_boards_were_out_of_reach_for_a_while(workshop):
+def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
     shop = workshop()
     push = shop.push(image_of(b"a"))
     assert not shop.run(2000, lambda: push.step(shop.now_ms))
@@ -258,13 +256,13 @@ def test_recorded_pieces_and_strangers_bring_no_program(workshop):
     stranger = Client("demo", b"another key, of 32 bytes or more", lambda size: bytes([8] * size))
     stranger.piece(number_of(old), old, 0, shop.now_ms)
     forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
-    for number in shop.boards:
+    for number in shop.nodes:
         program_files.remove(shop[number].files, number_of(old))
         shop.boot(number)  # it has restarted, and knows no peers
         for frame in (*sent[0], forged):
             shop[number].radio.heard.append(frame)
     shop.run(1000)
-    assert [program_files.numbers(board.files) for board in shop.on()] == 3 * [[number_of(new)]]
+    assert [program_files.numbers(node.files) for node in shop.on()] == 3 * [[number_of(new)]]
     assert shop.programs() == {number_of(new)}
 
 
@@ -280,19 +278,19 @@ def test_a_patch_arrives_like_a_program_and_recorded_orders_change_nothing(works
     shop.boot(3)
 
     def patches():
-        return {board.identity.numbers.get(nvs.PATCH) for board in shop.on()}
+        return {node.identity.numbers.get(nvs.PATCH) for node in shop.on()}
 
-    assert shop.run(20_000, lambda: patches() == {number_of(image)}), "one board was off at first"
+    assert shop.run(20_000, lambda: patches() == {number_of(image)}), "one node was off at first"
     assert shop.programs() == {0}
     recorded = [frame for frame in shop.from_pc if frame[1] == ORDER]
     assert len(recorded) >= 2
-    for board in shop.on():
-        board.radio.heard.extend(recorded)
+    for node in shop.on():
+        node.radio.heard.extend(recorded)
     shop.run(2000)
     assert patches() == {number_of(image)}
 
 
-def test_a_recorded_piece_does_not_stop_a_board_from_asking(workshop):
+def test_a_recorded_piece_does_not_stop_a_node_from_asking(workshop):
     """An old piece, recorded and sent again each second."""
     shop = workshop(n=3)
     shop[1].off()
@@ -311,7 +309,7 @@ def test_a_recorded_piece_does_not_stop_a_board_from_asking(workshop):
     assert shop.run(15_000, is_one)
 
 
-def test_a_program_that_fails_on_most_boards_is_taken_back_once(workshop):
+def test_a_program_that_fails_on_most_nodes_is_taken_back_once(workshop):
     shop = workshop(n=3)
     good, bad = image_of(b"a", 500), image_of(b"b", 500)
     for image in (good, bad):
@@ -320,10 +318,10 @@ def test_a_program_that_fails_on_most_boards_is_taken_back_once(workshop):
         assert shop.run(500, shop.is_one)
     shop[1].driver.programs.give_up()
     shop.run(5000)
-    assert shop.programs() == {number_of(bad)}, "it fails on only one of three boards"
+    assert shop.programs() == {number_of(bad)}, "it fails on only one of three nodes"
     shop[2].driver.programs.give_up()
     assert shop.run(3000, lambda: shop.programs() == {number_of(good)})
-    for number in shop.boards:
+    for number in shop.nodes:
         shop[number].driver.programs.give_up()
     shop.run(5000)
     assert shop.programs() == {number_of(good)}, "there is nothing to go back to"
@@ -347,7 +345,7 @@ def test_the_reason_is_shown_until_the_next_push(workshop):
         shop[number].driver.programs.give_up()
     assert shop.run(3000, lambda: shop.programs() == {number_of(good)})
     shop[1].driver.programs.started("door")
-    why = "the new program failed (t.py line 8: NameError: x), so the boards went back to door.py"
+    why = "the new program failed (t.py line 8: NameError: x), so the nodes went back to door.py"
     shop.run(70_000)
     assert complaint() == why
     push = shop.push(good)
@@ -356,12 +354,12 @@ def test_the_reason_is_shown_until_the_next_push(workshop):
 
 
 def test_a_program_that_has_run_well_is_not_taken_back(workshop):
-    """It may fail on all boards at the same time later, for example without a leader."""
+    """It may fail on all nodes at the same time later, for example without a leader."""
     shop = workshop(n=3)
     image = image_of(b"a", 500)
     push = shop.pushes(image)
     assert shop.run(9000, lambda: next(push) and shop.is_one())
-    for number in shop.boards:
+    for number in shop.nodes:
         shop[number].driver.programs.works()
         shop[number].driver.programs.give_up()
     shop.run(5000)
@@ -387,7 +385,7 @@ def test_two_programs_and_a_patch_sent_at_once_all_arrive(workshop):
     )
 
 
-def test_a_board_with_a_damaged_copy_is_not_asked_for_ever(workshop):
+def test_a_node_with_a_damaged_copy_is_not_asked_for_ever(workshop):
     shop = workshop(n=3)
     shop[1].off()
     image = image_of(b"a", 2000)
@@ -400,7 +398,7 @@ def test_a_board_with_a_damaged_copy_is_not_asked_for_ever(workshop):
     assert shop.run(20_000, shop.is_one)
 
 
-def test_a_board_that_finds_no_leader_with_a_new_patch_removes_it(workshop):
+def test_a_node_that_finds_no_leader_with_a_new_patch_removes_it(workshop):
     """It could not be taken back by radio."""
     shop = workshop(n=3)
     for number in (1, 2):
@@ -412,7 +410,7 @@ def test_a_board_that_finds_no_leader_with_a_new_patch_removes_it(workshop):
     assert [shop[number].identity.numbers.get(nvs.GOOD_PATCH) for number in (1, 2)] == [0, 7]
 
 
-def test_a_board_with_a_full_flash_writes_nothing_and_asks_rarely(workshop):
+def test_a_node_with_a_full_flash_writes_nothing_and_asks_rarely(workshop):
     shop = workshop(n=3)
     shop[1].off()
     image = image_of(b"a", 2000)
@@ -432,11 +430,11 @@ def test_a_push_says_which_flash_is_full(workshop):
         shop.boot(2)
         push = shop.push(image_of(b"a"))
         assert shop.run(20_000, lambda push=push: push.step(shop.now_ms) or push.problem)
-        assert push.problem.startswith("board 2 has only 9 KB free") == (free_kb == 9)
+        assert push.problem.startswith("node 2 has only 9 KB free") == (free_kb == 9)
     assert sorted(push.holds) == [1, 2, 3]
 
 
-def test_a_board_restarts_with_the_patch_that_it_was_told(workshop):
+def test_a_node_restarts_with_the_patch_that_it_was_told(workshop):
     """The order may arrive before the patch."""
     shop = workshop(n=3)
     image = image_of(b"a", 500)
@@ -450,7 +448,7 @@ def test_a_board_restarts_with_the_patch_that_it_was_told(workshop):
     assert shop[1].identity.numbers.get(nvs.PATCH) == number_of(image)
 
 
-def test_a_damaged_file_does_not_stop_a_board(workshop):
+def test_a_damaged_file_does_not_stop_a_node(workshop):
     """Its last bytes say where the pieces are, and may say anything."""
     shop = workshop(n=3)
     push = shop.pushes(image_of(b"a", 2000))

@@ -30,8 +30,8 @@ def push(world, name, source):
     """Give an app to the leader and run it. The other nodes have to fetch it by radio."""
     app = pack(name + ".py", {name: source.encode()})
     leader = world.run_until_true(world.leader, LEADER_MS)
-    assert world.run_until_true(world.boards[leader].raft.is_current, 1000)
-    programs = world.boards[leader].driver.programs
+    assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
+    programs = world.nodes[leader].driver.programs
     for offset in range(0, len(app.image), FREE_IN_PIECE):
         piece = {"digest": app.number, "total": len(app.image), "offset": offset}
         piece["data"] = app.image[offset : offset + FREE_IN_PIECE]
@@ -44,7 +44,7 @@ def push(world, name, source):
 
 def reports(world):
     """What each node that is up tells a client about its app."""
-    drivers = [board.driver for board in world.alive()]
+    drivers = [node.driver for node in world.alive()]
     return [Running.read(driver.programs.status(driver.replica.now_ms())) for driver in drivers]
 
 
@@ -53,7 +53,7 @@ def texts(said):
 
 
 def boots(world):
-    return [board.boots for board in world.boards.values()]
+    return [node.boots for node in world.nodes.values()]
 
 
 @pytest.mark.parametrize("ending", app_endings.ENDINGS)
@@ -138,7 +138,7 @@ async def main(cluster):
     "handler, report, starts",
     [
         ("pass", "could not be stopped: it is left out until the next start", 2),
-        ("await asyncio.sleep(0.1)", "blocked this board for a second and was stopped", 1),
+        ("await asyncio.sleep(0.1)", "blocked this node for a second and was stopped", 1),
     ],
 )
 def test_an_app_that_catches_interrupts_is_stopped_or_left_out(busy, handler, report, starts):
@@ -181,7 +181,7 @@ def test_crashes_that_are_far_apart_do_not_leave_the_app_out():
     world, said = runs(IDLE)
     for _ in range(2):
         world.run(HEALTHY_MS + 1000)
-        world.boards[1].driver.step = None
+        world.nodes[1].driver.step = None
     world.run(1000)
     assert texts(said).count("idle") == 3
 
@@ -210,7 +210,7 @@ def test_voters_stay_awake_with_the_sleeper_example_and_say_why():
     world, said = runs((EXAMPLES / "sleeper.py").read_text(), 3)
     world.join(LEARNER)
     world.run(5000)
-    assert [board.id for board in world.alive()] == [1, 2, 3] and boots(world)[:3] == [1, 1, 1]
+    assert [node.id for node in world.alive()] == [1, 2, 3] and boots(world)[:3] == [1, 1, 1]
     assert sorted(me for me, text in said if "is a voter" in text) == [1, 2, 3]
     assert (LEARNER, "set-point 0") in said
 
@@ -227,7 +227,7 @@ async def main(cluster):
 """
     world, said = runs(source, 3)
     world.join(LEARNER)
-    assert world.run_until_true(lambda: not world.boards[LEARNER].alive, 5000)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
     world.run(4900)
     assert texts(said) == ["0"]
     world.run(1000)
@@ -238,7 +238,7 @@ def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     source = "import machine\nasync def main(c):\n    if c.me == 4: machine.deepsleep(5000)\n"
     world, said = runs(source, 3)
     world.join(LEARNER)
-    assert world.run_until_true(lambda: not world.boards[LEARNER].alive, 5000)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
     push(world, "idle", IDLE + 100 * "# several chunks\n")
     assert world.run_until_true(lambda: (LEARNER, "idle") in said, 15_000)
 
@@ -269,7 +269,7 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world.run(1500)
     world.turn(1, 34, 1)  # the knob of the thermostat
     world.turn(1, 0, 1)  # the button of the lamp and of the doorbell
-    chip = world.boards[1].apps.chip
+    chip = world.nodes[1].apps.chip
     # A blinking output is on for long enough: the push takes some milliseconds.
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
     push(world, "idle", IDLE)

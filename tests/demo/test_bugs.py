@@ -1,4 +1,4 @@
-"""Demos with a broken board."""
+"""Demos with a broken node."""
 
 import time
 from dataclasses import replace
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):
-    """A busy computer may end a try while boards are split, or off."""
+    """A busy computer may end a try while nodes are split, or off."""
     leaders = []
 
     def show(scene):
@@ -21,7 +21,7 @@ def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):
             leaders.append(scene.link.wait_leader(WAIT_S))
             return
         leaders.append(None)
-        scene.simulated.part([[node] for node in scene.nodes])
+        scene.simulated.part([[node_id] for node_id in scene.nodes])
         scene.simulated.kill(1)
         scene.pause(1)
         raise LinkError("nothing was heard for 5 s")
@@ -32,4 +32,4 @@ def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):
         end = time.monotonic() + WAIT_S
         while len(leaders) < 2 and time.monotonic() < end:
             time.sleep(0.1)
-        assert leaders[1] and all(board.alive for board in demo.world.boards.values())
+        assert leaders[1] and all(node.alive for node in demo.world.nodes.values())

@@ -6,7 +6,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
@@ -34,8 +34,8 @@ def test_other_commands_reach_it(demo):
     assert "committed" in said("set", "2", "34", *file)
     assert "34" in said("get", *file)
     assert "3 of 3 voters heard" in said("status", *file)
-    assert "board 3  app.py" in said("app", *file)
-    assert "board 2: done" in said("fault", "pause", "2", "300", "ms", *file)
+    assert "node 3  app.py" in said("app", *file)
+    assert "node 2: done" in said("fault", "pause", "2", "300", "ms", *file)
 
 
 def test_only_one_demo_runs_at_a_time(demo, monkeypatch):
@@ -49,53 +49,53 @@ def test_only_one_demo_runs_at_a_time(demo, monkeypatch):
     assert not is_running(demo.cluster.path)
 
 
-def test_power_is_switched_from_another_terminal_even_if_no_board_is_left(demo):
+def test_power_is_switched_from_another_terminal_even_if_no_node_is_left(demo):
     file = ["--cluster", str(demo.cluster.path)]
     with Link.to(demo.cluster) as link:
-        simulated = SimulatedBoards(link)
+        simulated = SimulationControl(link)
         first = link.wait_leader(WAIT_S)
         assert "power" in said("fault", "kill", "leader", *file)
-        assert link.run(lambda: simulated.state.boards[first] is None, WAIT_S)
+        assert link.run(lambda: simulated.state.nodes[first] is None, WAIT_S)
         assert link.wait_leader(WAIT_S, other_than=first) != first
         for node in {1, 2, 3} - {first}:
             said("fault", "kill", str(node), *file)
         said("fault", "start", str(first), *file)
-        assert link.run(lambda: simulated.state.boards[first], WAIT_S)
-        assert simulated.state.boards[first] == [{"kind": "lamp", "pin": 2, "level": 1}]
+        assert link.run(lambda: simulated.state.nodes[first], WAIT_S)
+        assert simulated.state.nodes[first] == [{"kind": "lamp", "pin": 2, "level": 1}]
         done = CliRunner().invoke(cli.app, ["fault", "kill", "9", *file])
-        assert done.exit_code == 1 and "there is no board 9" in done.output
+        assert done.exit_code == 1 and "there is no node 9" in done.output
 
 
-def test_equal_output_of_all_boards_is_shown_once(demo):
+def test_equal_output_of_all_nodes_is_shown_once(demo):
     demo.world.own_program = {"app": b"print('hello')\nx = nix"}
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: len(demo.told) >= 2, WAIT_S)
     assert demo.told[:2] == [
-        "all boards: hello",
-        "all boards: app.py line 2: NameError: name 'nix' is not defined",
+        "all nodes: hello",
+        "all nodes: app.py line 2: NameError: name 'nix' is not defined",
     ]
 
 
-def test_only_a_holder_of_the_key_can_switch_boards(demo):
+def test_only_a_holder_of_the_key_can_switch_nodes(demo):
     with Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
-        boots = [board.boots for board in demo.world.boards.values()]
+        boots = [node.boots for node in demo.world.nodes.values()]
     with Link("127.0.0.1", demo.cluster.port, "demo", bytes(32)) as stranger:
-        simulated = SimulatedBoards(stranger)
+        simulated = SimulationControl(stranger)
         stranger.run(lambda: stranger.client.subscription.denied, WAIT_S)
         simulated.kill(1)
         assert stranger.client.subscription.state is None
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
-        assert all(parts is not None for parts in link.client.subscription.state.boards.values())
-    assert [board.boots for board in demo.world.boards.values()] == boots
+        assert all(parts is not None for parts in link.client.subscription.state.nodes.values())
+    assert [node.boots for node in demo.world.nodes.values()] == boots
 
 
 @pytest.mark.slow
-def test_a_pc_waits_while_the_boards_stand_still(demo):
-    """In slow motion or while the boards are paused, a PC must not report them as silent."""
+def test_a_pc_waits_while_the_nodes_stand_still(demo):
+    """In slow motion or while the nodes are paused, a PC must not report them as silent."""
     with Link.to(demo.cluster) as link:
-        simulated, client = SimulatedBoards(link), link.client
+        simulated, client = SimulationControl(link), link.client
         leader = link.wait_leader(WAIT_S)
         simulated.run_at(0)
         assert link.run(lambda: simulated.state.speed == 0, WAIT_S)
@@ -113,35 +113,35 @@ def test_a_pc_waits_while_the_boards_stand_still(demo):
 
 
 @pytest.mark.slow
-def test_all_boards_get_a_program_by_radio_and_go_back_by_themselves(demo, tmp_path):
+def test_all_nodes_get_a_program_by_radio_and_go_back_by_themselves(demo, tmp_path):
     file = ["--cluster", str(demo.cluster.path)]
     lamp, bad = tmp_path / "lamp.py", tmp_path / "bad.py"
     lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
     bad.write_text("async def main(cluster):\n  nix\n")
-    assert "board 3  lamp.py" in said("app", "push", str(lamp), *file)
+    assert "node 3  lamp.py" in said("app", "push", str(lamp), *file)
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         lit = [{"kind": "lamp", "pin": 4, "level": 1}]
-        assert link.client.subscription.state.boards == {1: lit, 2: lit, 3: lit}
+        assert link.client.subscription.state.nodes == {1: lit, 2: lit, 3: lit}
     done = CliRunner().invoke(cli.app, ["app", "push", str(bad), *file])
     assert done.exit_code == 1 and "bad.py line 2: NameError" in done.output
-    assert "board 3  lamp.py" in said("app", *file)
+    assert "node 3  lamp.py" in said("app", *file)
 
 
 @pytest.mark.slow
 def test_partition_with_a_dead_node_reports_each_node(demo):
     file = ["--cluster", str(demo.cluster.path)]
     with Link.to(demo.cluster) as link:
-        simulated = SimulatedBoards(link)
-        assert link.run(lambda: simulated and len(link.client.boards) == 3, WAIT_S)
+        simulated = SimulationControl(link)
+        assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
         simulated.kill(3)
-        assert link.run(lambda: simulated.state.boards[3] is None, WAIT_S)
+        assert link.run(lambda: simulated.state.nodes[3] is None, WAIT_S)
     done = CliRunner().invoke(cli.app, ["fault", "partition", "1", "/", "2", "3", *file])
     assert done.exit_code == 1
     assert done.output.splitlines() == [
-        "board 1: done",
-        "board 2: done",
-        "board 3: no answer within 5 s, so the fault is not in effect on this board",
+        "node 1: done",
+        "node 2: done",
+        "node 3: no answer within 5 s, so the fault is not in effect on this node",
     ]
 
 

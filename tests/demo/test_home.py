@@ -1,4 +1,4 @@
-"""Simulated boards use a real MQTT broker."""
+"""Simulated nodes use a real MQTT broker."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from tests.waiting import WAIT_S
 
 @pytest.mark.slow
 @pytest.mark.needs("broker")
-def test_another_board_serves_when_one_loses_its_power(tmp_path):
+def test_another_node_serves_when_one_loses_its_power(tmp_path):
     broker = Broker(tmp_path)
     home = broker.settings(lamp={"component": "switch"})
     try:

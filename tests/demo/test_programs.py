@@ -1,4 +1,4 @@
-"""Programs on simulated boards: pins, clock, and errors."""
+"""Programs on simulated nodes: pins, clock, and errors."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 def runs(source, nodes=1):
-    """(a world whose boards run this program and have a leader, the list of its output)"""
+    """(a world whose nodes run this program and have a leader, the list of its output)"""
     world, said = lives(nodes)
     assert world.run_until_true(world.leader, LEADER_MS)
     world.own_program = {"app": source.encode()}
@@ -18,7 +18,7 @@ def runs(source, nodes=1):
 
 
 def shown(world, kind="lamp", what="level"):
-    """{board: the state of its first part of this kind}, for all boards with power."""
+    """{node: the state of its first part of this kind}, for all nodes with power."""
     return {
         me: next((part[what] for part in parts if part["kind"] == kind), None)
         for me, parts in world.parts().items()
@@ -50,10 +50,10 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
     [
         ("async def main(c):\n  nix", "line 2: NameError: name 'nix' is not defined"),
         ("x = (", "line 1: SyntaxError: '(' was never closed"),
-        ("from machine import I2C", "line 1: ImportError: simulated boards do not have I2C; real"),
+        ("from machine import I2C", "line 1: ImportError: simulated nodes do not have I2C; real"),
         (
             "import network",
-            "line 1: ImportError: simulated boards do not have network; real boards do",
+            "line 1: ImportError: simulated nodes do not have network; real boards do",
         ),
         ("import requets", "line 1: ImportError: no module named 'requets'"),
         ("from machine import Pin\nPin(34, Pin.OUT)", "line 2: ValueError: pin can only be input"),
@@ -85,7 +85,7 @@ def test_a_program_that_blocks_is_stopped_with_its_line(busy):
     source = "import time\nasync def main(c):\n  while True:\n    " + busy
     world, said = runs(source)
     world.run(5000)
-    stopped = "blocked this board for a second and was stopped: use await asyncio.sleep"
+    stopped = "blocked this node for a second and was stopped: use await asyncio.sleep"
     assert said == [(1, "app.py line 4 " + stopped)]
     assert world.leader()
 

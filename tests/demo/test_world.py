@@ -1,4 +1,4 @@
-"""The world of the demo: it follows the real clock, and survives errors of its boards."""
+"""The world of the demo: it follows the real clock, and survives errors of its nodes."""
 
 from collections import deque
 
@@ -12,14 +12,14 @@ GROWS = list, dict, set, deque, bytearray
 
 
 def lives(nodes=3, seed=1):
-    """(a world, the list of its output as (board, text))"""
+    """(a world, the list of its output as (node, text))"""
     said = []
     cluster = Cluster.create("live", range(1, nodes + 1), faults=True)
     return LiveWorld(cluster, seed, lambda *told: said.append(told)), said
 
 
 def order(seed, nodes=3):
-    """The boards, sorted by the length of their election timeouts."""
+    """The nodes, sorted by the length of their election timeouts."""
     random_range = random_ranges(nodes, seed)
     return sorted(range(1, nodes + 1), key=lambda node: random_range[node - 1])
 
@@ -30,7 +30,7 @@ def test_different_seeds_give_different_leaders():
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_the_boards_lead_in_the_order_of_the_seed(seed):
+def test_the_nodes_lead_in_the_order_of_the_seed(seed):
     first, second, _ = order(seed)
     world, _ = lives(seed=seed)
     assert world.run_until_true(world.leader, LEADER_MS) == first
@@ -54,33 +54,33 @@ def test_it_follows_the_callers_clock_but_never_hurries():
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
 
 
-def test_a_board_that_is_killed_for_some_time_comes_back():
+def test_a_node_that_is_killed_for_some_time_comes_back():
     world, _ = lives()
     world.run(300)
     world.kill(3, 3)
     world.run(2900)
-    assert not world.boards[3].alive
+    assert not world.nodes[3].alive
     world.run(200)
-    assert world.boards[3].alive
+    assert world.nodes[3].alive
     world.kill(3, 1)
     world.kill(3)
     world.run(3000)
-    assert not world.boards[3].alive, "the second one counts"
+    assert not world.nodes[3].alive, "the second one counts"
 
 
-def test_a_board_that_fails_starts_again():
+def test_a_node_that_fails_starts_again():
     world, said = lives()
     leader = world.run_until_true(world.leader, LEADER_MS)
 
     def fail():
         raise ValueError("a bug")
 
-    world.boards[leader].driver.step = fail
+    world.nodes[leader].driver.step = fail
     world.run(200)
-    assert not world.boards[leader].alive
+    assert not world.nodes[leader].alive
     assert said == [(leader, "restarts after ValueError in fail: a bug")]
     world.run(LEADER_MS)
-    assert world.boards[leader].alive and world.leader()
+    assert world.nodes[leader].alive and world.leader()
 
 
 @pytest.mark.slow
@@ -97,6 +97,6 @@ def test_its_memory_does_not_grow():
 
 
 def held(world):
-    """All lists, dicts and sets of the world and its boards."""
-    for thing in (world, *world.boards.values(), *(b.durable for b in world.boards.values())):
+    """All lists, dicts and sets of the world and its nodes."""
+    for thing in (world, *world.nodes.values(), *(b.durable for b in world.nodes.values())):
         yield from (value for value in vars(thing).values() if isinstance(value, GROWS))

@@ -29,9 +29,9 @@ def parse(lines):
         operation = {"client": client, "kind": kind, "called_us": int(called)}
         operation["returned_us"] = None if returned == "-" else int(returned)
         if "stale" in words:
-            board, boot = words.pop().split("/")
+            node, boot = words.pop().split("/")
             words.pop()
-            operation |= {"level": STALE, "board": int(board), "boot": int(boot)}
+            operation |= {"level": STALE, "node": int(node), "boot": int(boot)}
         if words and words[-1].isdigit() and "no" in words:
             operation["code"] = int(words.pop())
             words.pop()
@@ -64,7 +64,7 @@ GOOD = {
     "a rejected write that never shows up": """
         10 20 a set 0 1 no 17
         30 40 b read 0 = 0""",
-    "a board that rebooted may show older values": """
+    "a node that rebooted may show older values": """
         10 20 a set 0 1 committed
         30 40 b read 0 stale 1/1 = 1
         50 60 b read 0 stale 1/2 = 0""",
@@ -122,14 +122,14 @@ BAD = {
         30 40 a set 0 1 committed""",
         "b",
     ),
-    "a board that goes back": (
+    "a node that goes back": (
         """
         10 20 a set 0 1 committed
         30 40 b read 0 stale 1/1 = 1
         50 60 c read 0 stale 1/1 = 0""",
         "bc",
     ),
-    "two boards that applied in two orders": (
+    "two nodes that applied in two orders": (
         """
         10 - a set 0 1 unknown
         10 - a set 0 2 unknown

@@ -1,4 +1,4 @@
-"""What we know about logs, compared with the real logs of boards that follow §5.3."""
+"""What we know about logs, compared with the real logs of nodes that follow §5.3."""
 
 import pytest
 
@@ -24,30 +24,30 @@ def appended(log, prev, entries):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_a_log_is_never_wrong_about_its_board(seed):
+def test_a_log_is_never_wrong_about_its_node(seed):
     """From pieces of logs, of which some are missed, we never conclude a wrong term."""
     rng = Rng(seed)
-    board, known, leader, term = [], None, [], 0
+    node, known, leader, term = [], None, [], 0
     for _ in range(60):
         if rng.one_in(6) or not term:
             term += 1 + rng.below(2)
-            leader = board[: rng.below(len(board) + 1)] if rng.one_in(2) else list(board)
+            leader = node[: rng.below(len(node) + 1)] if rng.one_in(2) else list(node)
         leader += [term] * rng.below(4)
-        prev = rng.below(min(len(leader), len(board)) + 1)
-        while prev and board[prev - 1] != leader[prev - 1]:
+        prev = rng.below(min(len(leader), len(node)) + 1)
+        while prev and node[prev - 1] != leader[prev - 1]:
             prev -= 1
         piece = leader[prev : prev + rng.below(5)]
-        board = appended(board, prev, piece)
+        node = appended(node, prev, piece)
         if rng.one_in(4):
             continue  # nobody heard it
         heard = Log.piece(prev, leader[prev - 1] if prev else 0, piece)
         known = heard if known is None else known.with_piece(heard)
         for index in range(max(1, prev), prev + len(piece) + 1):
-            assert known.term_at(index) == board[index - 1]
+            assert known.term_at(index) == node[index - 1]
         if rng.one_in(3):
-            known = known.ending(len(board), board[-1] if board else 0)
-            assert known.last == len(board)
-            assert all(known.term_at(at) in (None, term) for at, term in enumerate(board, 1))
+            known = known.ending(len(node), node[-1] if node else 0)
+            assert known.last == len(node)
+            assert all(known.term_at(at) in (None, term) for at, term in enumerate(node, 1))
 
 
 def test_a_gap_within_a_term_is_filled():
@@ -71,7 +71,7 @@ def test_an_impossible_log_is_refused():
 
 
 def test_figure_6_from_frames():
-    """Followers have what they acknowledge. An old leader has an entry that no other board has."""
+    """Followers have what they acknowledge. An old leader has an entry that no other node has."""
     air = Air()
     air.append(1, 1, 0, 0, [(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])
     air.says(2, ACK, 1, flags=SUCCESS, index=3)
@@ -79,20 +79,20 @@ def test_figure_6_from_frames():
     air.append(1, 1, 3, 1, [(1, 1, b"lost")])
     air.append(2, 2, 3, 1, [(2, 0, b"")], commit=3)
     air.says(3, ACK, 2, flags=SUCCESS, index=4)
-    boards = air.model.boards
-    assert [terms(boards[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
+    nodes = air.model.nodes
+    assert [terms(nodes[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
     assert air.model.holders(4, 2) == [3]  # the leader states its own flash in its next frame
     assert air.model.entry(4, 2) == (0, b"") and air.model.entry(4, 1) == (1, b"lost")
     air.append(2, 2, 4, 2, commit=4)
     assert air.model.is_committed(4, 2) and not air.model.is_committed(4, 1)
     assert air.model.is_overruled(4, 1) and not air.model.is_overruled(5, 1)
     air.says(1, ACK, 2, flags=SUCCESS, index=4)
-    assert terms(boards[1].log) == [1, 1, 1, 2]
+    assert terms(nodes[1].log) == [1, 1, 1, 2]
 
 
-def test_a_board_states_its_last_entry():
+def test_a_node_states_its_last_entry():
     air = Air()
     air.says(2, VOTE_REQUEST, 5, last_index=9, last_term=4)
-    assert air.model.boards[2].log == Log([(9, 4)], 9)
+    assert air.model.nodes[2].log == Log([(9, 4)], 9)
     air.says(2, STATUS, 5, role=FOLLOWER, last_index=7, last_term=3)
-    assert air.model.boards[2].log == Log([(7, 3)], 7)
+    assert air.model.nodes[2].log == Log([(7, 3)], 7)

@@ -66,7 +66,7 @@ def test_the_random_recording_has_everything(items):
     model = straight(items)
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
-    assert any(b.database for b in model.boards.values())
+    assert any(b.database for b in model.nodes.values())
     assert len({item.reason for item in items if isinstance(item, HeardFrame)}) > 3
 
 
@@ -194,10 +194,8 @@ def test_watch_can_record(tmp_path):
     with DemoCluster() as cluster:
         watch_lines(cluster.cluster, 1.5, out, path)
     history = load_history(path)
-    assert history.model.leader() == 1 and len(history.model.boards) == 5
-    assert all(
-        board.database == dict.fromkeys(range(5), 0) for board in history.model.boards.values()
-    )
+    assert history.model.leader() == 1 and len(history.model.nodes) == 5
+    assert all(node.database == dict.fromkeys(range(5), 0) for node in history.model.nodes.values())
     printed = [line.split(maxsplit=3)[-1] for line in out.getvalue().splitlines()]
     assert len(printed) == len(history.events) > 5
     for text, event in zip(printed, history.events, strict=True):
@@ -211,7 +209,7 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
     recorded = campaign.run(7, 3, 4, record=path)
     assert recorded["ok"] and recorded["hash"] == campaign.run(7, 3, 4)["hash"]
     history = load_history(path)
-    assert history.model.nodes() == [1, 2, 3]
+    assert history.model.node_ids() == [1, 2, 3]
     assert history.last_ms / 1000 == pytest.approx(recorded["virtual_seconds"], abs=1)
     assert history.model.alarms == 0 and history.model.leader() is not None
     elected = [e for e in history.events if e.kind == "role"]

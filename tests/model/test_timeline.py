@@ -82,11 +82,11 @@ def test_step_by_step_forward_and_back(live, items):
 
 
 def test_a_step_back_after_silence(live, items):
-    """Boards became silent between two items. One step back leads to the item before."""
+    """Nodes became silent between two items. One step back leads to the item before."""
     gap = next(n for n in range(1, 900) if items[n].at_ms - items[n - 1].at_ms > 1900)
     cursor = Cursor(live)
     cursor.go(items[gap].at_ms - 1)
-    assert any(board.silent for board in cursor.model.boards.values())
+    assert any(node.silent for node in cursor.model.nodes.values())
     cursor.step(-1)
     assert state(cursor.model) == state(straight(items[: gap - 1]))
 

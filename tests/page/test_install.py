@@ -93,7 +93,7 @@ def test_boards_become_a_cluster_that_grows_and_runs_a_program(page, usb, bench,
     page.check("#with-program")
     page.fill("#source", PROGRAM)
     assert "It is up" in install(page, usb, "board3")
-    assert page.locator("#boards li").all_inner_texts() == ["Board 1 ✓", "Board 2 ✓", "Board 3 ✓"]
+    assert page.locator("#boards li").all_inner_texts() == ["Node 1 ✓", "Node 2 ✓", "Node 3 ✓"]
     bench.boards.wait_for("board1", "all three are here")
     save(page, file)
     app.write_text(PROGRAM)
@@ -194,10 +194,10 @@ def test_after_a_pulled_cable_the_next_try_completes(page, usb, bench):
         assert "It is up" not in install(page, usb, name)
         usb.plug(name)
         assert "It is up" in install(page, usb, name)
-        with contextlib.closing(serial.Board(bench.boards.port(name))) as board:
+        with contextlib.closing(serial.SerialBoard(bench.boards.port(name))) as board:
             assert {"/boot.py", "/main.py", "/config.json"} <= board.files().keys()
         bench.stop(name)
-    members = ["Board %d ✓" % number for number in range(1, 1 + len(bench.names))]
+    members = ["Node %d ✓" % number for number in range(1, 1 + len(bench.names))]
     assert page.locator("#boards li").all_inner_texts() == members
 
 

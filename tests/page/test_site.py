@@ -37,11 +37,11 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     page.click("#tab-program")
     page.select_option("#example", "lamp")
     page.click("#run")
-    button = page.get_by_role("button", name="Button of board 3, pin 0")
+    button = page.get_by_role("button", name="Button of node 3, pin 0")
     button.click()
     lit = page.get_by_role("button", name="lamp on")
     lit.nth(4).wait_for()
-    page.get_by_role("button", name="Board %d, leader" % first).click()
+    page.get_by_role("button", name="Node %d, leader" % first).click()
     page.get_by_role("button", name="Kill").click()
     leader(page, first)
     assert lit.count() == 4
@@ -85,24 +85,24 @@ def test_a_lesson_asks_and_the_past_can_be_seen(page, address):
     page.click("#leave")
     page.wait_for_selector("#lesson", state="hidden")
     first = leader(page)
-    page.get_by_role("button", name="Board %d, leader" % first).click()
+    page.get_by_role("button", name="Node %d, leader" % first).click()
     page.get_by_role("button", name="Kill").click()
     second = leader(page, first)
-    event = page.locator("#events li", has_text="board %d leads term 1" % first)
+    event = page.locator("#events li", has_text="node %d leads term 1" % first)
     event.get_by_role("button").click()
     assert leader(page, second) == first and page.is_enabled("#live")
     page.click("#live")
     leader(page, first)
 
 
-def test_boards_that_a_program_holds_begin_anew(page, address):
+def test_nodes_that_a_program_holds_begin_anew(page, address):
     page.goto(address)
     page.click("#begin")
     leader(page)
     page.click("#tab-program")
     page.fill("#source", "async def main(cluster):\n    sum(range(10**15))\n")  # no line ends
     page.click("#run")
-    page.get_by_text("The boards start again").wait_for()
+    page.get_by_text("The nodes start again").wait_for()
     page.wait_for_selector("body:not(.gone)")
     leader(page)
 

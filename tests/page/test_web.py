@@ -59,7 +59,7 @@ def test_a_change_is_made_and_a_wrong_one_is_explained():
             await screen.send_str(wrong)
         await screen.send_json(["set", "2", "34"])
         picture = await until(screen, lambda picture: picture["places"][2][1] == "34")
-        assert picture["title"] == "Board 1 leads" and len(picture["boards"]) == 5
+        assert picture["title"] == "Node 1 leads" and len(picture["nodes"]) == 5
         await screen.send_json(["set", "2", "many"])
         picture = await until(screen, lambda picture: picture["said"])
         while picture["said"][0][0] == "good":
@@ -67,7 +67,7 @@ def test_a_change_is_made_and_a_wrong_one_is_explained():
         assert "whole number" in picture["said"][0][1]
         await screen.send_json(["fault", "mute 1"])
         picture = await until(screen, lambda picture: picture["said"])
-        assert "only simulated boards" in picture["said"][0][1]
+        assert "only simulated nodes" in picture["said"][0][1]
 
     browsed(script)
 
@@ -76,13 +76,13 @@ def test_a_change_is_made_and_a_wrong_one_is_explained():
 def test_a_page_is_told_that_the_cluster_is_away():
     async def script(browser):
         screen = await socket(browser)
-        await until(screen, lambda picture: picture["title"] == "Board 1 leads")
+        await until(screen, lambda picture: picture["title"] == "Node 1 leads")
         browser.cluster.network.is_down = True
-        await until(screen, lambda picture: picture["title"] == "No board is heard")
+        await until(screen, lambda picture: picture["title"] == "No node is heard")
         picture = await until(screen, lambda picture: picture["trouble"])
         assert "nothing heard from the collector" in picture["trouble"]
         browser.cluster.network.is_down = False
-        await until(screen, lambda picture: picture["title"] == "Board 1 leads")
+        await until(screen, lambda picture: picture["title"] == "Node 1 leads")
 
     browsed(script)
 
@@ -110,7 +110,7 @@ def test_others_need_the_password(monkeypatch):
             assert await status(browser, path) == 401
         for text, code in (("me:täglich", 401), ("secret", 401), ("me:secret", 200)):
             assert await status(browser, **coded(text)) == code
-        await until(await socket(browser), lambda picture: picture["boards"])  # by the cookie
+        await until(await socket(browser), lambda picture: picture["nodes"])  # by the cookie
 
     browsed(script, "secret")
 
@@ -120,11 +120,11 @@ def test_pages_are_few(monkeypatch):
 
     async def script(browser):
         first, second = [await socket(browser) for _ in range(2)]
-        await until(second, lambda picture: picture["boards"])
+        await until(second, lambda picture: picture["nodes"])
         third = await socket(browser)
         assert (await third.receive()).extra.startswith("Too many pages")
         await first.close()
-        await until(await socket(browser), lambda picture: picture["boards"])
+        await until(await socket(browser), lambda picture: picture["nodes"])
 
     browsed(script)
 
@@ -143,7 +143,7 @@ def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
             page.keyboard.press("Enter")
             page.get_by_role("button", name="2: 34. Change it").wait_for()
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
-            page.get_by_role("button", name="Board %d, leader" % first).click()
+            page.get_by_role("button", name="Node %d, leader" % first).click()
             page.get_by_role("button", name="Kill").click()
             second = leader(page, first)
         away.wait_for()

@@ -20,7 +20,7 @@ class Ring:
             _ring[at : at + SECTOR] = ERASED
 
     def open(self):
-        """The board restarts: a new store on the same medium."""
+        """The node restarts: a new store on the same medium."""
         self.flash.power_on()
         self.store = Watched(RingStore(self.flash), self._place)
         return self.store

@@ -1,4 +1,4 @@
-"""Three cores on the clock of a board, over the moment at which its ticks begin again.
+"""Three cores on the clock of a node, over the moment at which its ticks begin again.
 
 tests/test_official.py runs it on the chip's interpreter, and lets it begin shortly before that.
 """

@@ -55,12 +55,12 @@ def holding(values, machine=None):
 
 
 def name(me):
-    """The identity of board `me`, in its first life."""
+    """The identity of node `me`, in its first life."""
     return identity(me, 1)
 
 
 def told(type, src, term=0, **fields):
-    """The Message that board `src`, in its first life, says to all."""
+    """The Message that node `src`, in its first life, says to all."""
     message = Message()
     message.type, message.src, message.term, message.dst = type, src, term, EVERYONE
     message.incarnation = message.dst_incarnation = message.epoch = 1
@@ -104,7 +104,7 @@ class Member:
 
 
 class Table:
-    """Cores 1..n. All answer the leader, and at once, or with `in_turn` as boards do.
+    """Cores 1..n. All answer the leader, and at once, or with `in_turn` as nodes do.
     `frames` holds (src, dst, bytes) on their way, oldest first."""
 
     def __init__(self, n=3, settings=None, in_turn=False):
@@ -259,13 +259,13 @@ class Table:
                 self.flush(me)
             self.settle()
 
-    def isolate(self, *boards):
-        """Nothing passes between `boards` and the others."""
-        side = {me: me in boards for me in self.voters}
+    def isolate(self, *nodes):
+        """Nothing passes between `nodes` and the others."""
+        side = {me: me in nodes for me in self.voters}
         self.cut = {(a, b) for a in side for b in side if side[a] != side[b]}
 
     def join(self, leader, me):
-        """Board `me` is switched on, and `leader` takes it in as a learner."""
+        """Node `me` is switched on, and `leader` takes it in as a learner."""
         self.voters.append(me)
         self._seat(me, None)
         change(self[leader], me, 1, LEARNER, me)
@@ -292,7 +292,7 @@ class Table:
 
 
 def led(n=3, settings=None, in_turn=False):
-    """A Table whose board 1 leads."""
+    """A Table whose node 1 leads."""
     table = Table(n, settings, in_turn)
     table.elect(1)
     return table

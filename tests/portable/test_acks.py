@@ -23,7 +23,7 @@ ENTRY = (1, COMMAND, set_command(0, 7))
 
 
 def append(entries, prev_index=0, prev_term=0, term=1, **fields):
-    """What board 1 says as the leader of `term`."""
+    """What node 1 says as the leader of `term`."""
     said = {"durable_index": 0, "asked": 0, "seq": 1} | fields
     said["count"] = said["seq"]
     said |= {"prev_index": prev_index, "prev_term": prev_term, "entries": list(entries)}
@@ -34,9 +34,9 @@ def ack(src, index, term=1, flags=SUCCESS, dst=1, heard_seq=0):
     return told(ACK, src, term, dst=dst, flags=flags, index=index, heard_seq=heard_seq)
 
 
-def follower(boards=5, entries=1, durable_index=1, asked=0):
-    """Board 5 of five, with at least one entry of leader 1, term 1, on its flash."""
-    table = Table(boards, in_turn=True)
+def follower(nodes=5, entries=1, durable_index=1, asked=0):
+    """Node 5 of five, with at least one entry of leader 1, term 1, on its flash."""
+    table = Table(nodes, in_turn=True)
     hear(table, append([ENTRY] * entries, durable_index=durable_index, asked=asked))
     return table, table[5]
 
@@ -71,13 +71,13 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
 
 def test_a_majority_that_is_overheard_commits():
     table, raft = follower()
-    assert raft.commit_index == 0, "leader and this board are two of five"
+    assert raft.commit_index == 0, "leader and this node are two of five"
     hear(table, ack(2, 1))
     assert raft.commit_index == raft.applied_index == 1
 
 
 def learner():
-    """The same board as a learner, which has heard nothing yet."""
+    """The same node as a learner, which has heard nothing yet."""
     table = Table(5, in_turn=True)
     members = [(me, 1, VOTER if me < 5 else LEARNER, 0) for me in table.voters]
     table[5].configuration = Configuration(members)
@@ -236,9 +236,9 @@ def test_a_gap_report_is_always_sent():
     assert not answer.flags & SUCCESS and answer.index == 0
 
 
-def led(boards=5):
-    """Board 1 leads; everything is committed on all boards, and some time has passed."""
-    table = Table(boards, in_turn=True)
+def led(nodes=5):
+    """Node 1 leads; everything is committed on all nodes, and some time has passed."""
+    table = Table(nodes, in_turn=True)
     table.elect(1)
     for _ in range(10):
         beat(table)
@@ -256,7 +256,7 @@ def beat(table):
 
 
 def sent_to(table, me):
-    """The AppendEntries that are on their way to board `me`."""
+    """The AppendEntries that are on their way to node `me`."""
     said = []
     for _, dst, frame in table.frames:
         if dst == me and frame[1] == APPEND:
@@ -290,23 +290,23 @@ def test_a_new_leader_s_first_entries_ask_all_and_do_not_wait():
         asked += [f.asked for f in [table.read(frame) for _, _, frame in table.frames] if f.entries]
         table.frames.clear()
         table[2].propose(set_command(0, value))
-    assert asked == [0b11101] * 8, "two frames, each to four boards"
+    assert asked == [0b11101] * 8, "two frames, each to four nodes"
     table.tick(0, [2])
     assert not table.frames, "what comes then waits for these, and goes out together"
 
 
 def test_an_idle_heartbeat_asks_few_and_everybody_in_four():
-    for boards, most in ((5, 1), (9, 2)):
-        table = led(boards)
+    for nodes, most in ((5, 1), (9, 2)):
+        table = led(nodes)
         asked = []
         for _ in range(8):
             asked += [message.asked for message in beat(table)]
         counts = [bin(bits).count("1") for bits in asked]
-        assert len(asked) == 8 and max(counts) <= most and sum(counts) == 2 * (boards - 1), counts
+        assert len(asked) == 8 and max(counts) <= most and sum(counts) == 2 * (nodes - 1), counts
         union = 0
         for bits in asked:
             union |= bits
-        assert union == (1 << boards) - 2
+        assert union == (1 << nodes) - 2
 
 
 def test_the_leader_counts_acks_that_others_pass_on():
@@ -342,7 +342,7 @@ def test_only_an_answer_to_the_same_frame_is_passed_on():
 
 def test_who_has_answered_does_not_hold_what_comes_later():
     """An older AppendEntries is late, and brings more than the newest one, a heartbeat, had shown:
-    board 2 has acknowledged only that."""
+    node 2 has acknowledged only that."""
     table, raft = follower(asked=0b10010)
     pass_ms(table, SLOT_MS)
     hear(table, append([], 1, 1, seq=6, asked=0b10010))

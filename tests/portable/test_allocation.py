@@ -1,4 +1,4 @@
-"""What a frame costs on the heap of a board: its seal (hashes, a cipher, views), and nothing else.
+"""What a frame costs on the heap of a node: its seal (hashes, a cipher, views), and nothing else.
 
 CPython does not count bytes: there, nothing is measured.
 """

@@ -1,4 +1,4 @@
-"""Entries for a candidate (docs/protocol.md): a board that refuses a short log sends what it
+"""Entries for a candidate (docs/protocol.md): a node that refuses a short log sends what it
 lacks."""
 
 from raftnow.raft.database import set_command
@@ -7,7 +7,7 @@ from tests.portable.table import LONG_MS, led, raises, told, voters_of
 
 
 def constrained():
-    """Board 3 lacks what 1 and 2 have committed; nobody has heard a leader for a long time."""
+    """Node 3 lacks what 1 and 2 have committed; nobody has heard a leader for a long time."""
     table = led()
     table.write(1, set_command(0, 1))
     table.cut = {(1, 3), (2, 3)}
@@ -27,7 +27,7 @@ def alone(table):
 
 
 def stands(table, me, *at):
-    """Board `me` asks for pre-votes, which `at` hear; returns the CATCH_UP frames they answer."""
+    """Node `me` asks for pre-votes, which `at` hear; returns the CATCH_UP frames they answer."""
     table[me].election_at_ms = table.now_ms
     table.tick(0, [me])
     asked, table.frames[:] = list(table.frames), []
@@ -55,7 +55,7 @@ def test_only_a_log_that_is_more_up_to_date_is_taken_over():
     """§5.4.1: a log with an older last term may lack committed entries, even if it is longer."""
     table = led()
     table.write(1, set_command(0, 1))
-    # An entry of board 2's term 2 that nobody else has; then the others commit in term 3.
+    # An entry of node 2's term 2 that nobody else has; then the others commit in term 3.
     table.cut = {(1, 2), (3, 2), (2, 1), (2, 3)}
     table[2].become_candidate()
     table[2].become_leader()
@@ -112,9 +112,9 @@ def test_who_sends_is_asked_again_where_the_logs_part_earlier():
 
 
 def test_what_is_sent_replaces_nothing_that_is_committed():
-    """Entry 3 of term 1 was committed by a leader of term 3, which board 3 heard of before that
-    leader's own entry came. Board 2 has another entry 3, of a leader of term 2, and knows nothing
-    of it: with its last term it is more up to date than board 3."""
+    """Entry 3 of term 1 was committed by a leader of term 3, which node 3 heard of before that
+    leader's own entry came. Node 2 has another entry 3, of a leader of term 2, and knows nothing
+    of it: with its last term it is more up to date than node 3."""
     table = constrained()
     table.settle()
     helper, raft = table[2], table[3]

@@ -1,4 +1,4 @@
-"""When a board visits other channels, and which answers make it stay there."""
+"""When a node visits other channels, and which answers make it stay there."""
 
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.channels import Channels
@@ -12,7 +12,7 @@ from raftnow.raft.wire import Codec
 from tests.portable.table import told
 
 
-class Board:
+class ChannelNode:
     """The radio for a Channels: on channel 1, with a core that hears nobody."""
 
     def __init__(self):
@@ -59,119 +59,119 @@ class Board:
         self.channels.hear(told(ANNOUNCE, src, **said), self.now)
 
 
-def test_a_board_without_a_leader_visits_all_channels_and_returns_home_between():
-    board = Board()
-    assert board.run(1990) == [] and board.channel == 1
+def test_a_node_without_a_leader_visits_all_channels_and_returns_home_between():
+    node = ChannelNode()
+    assert node.run(1990) == [] and node.channel == 1
     seen = {}
     for _ in range(5000):
-        board.run(1)
-        seen[board.channel] = seen.get(board.channel, 0) + 1
+        node.run(1)
+        seen[node.channel] = seen.get(node.channel, 0) + 1
     assert sorted(seen) == list(range(1, 14)), seen
     assert seen[1] > 4000, "most of the time at home, where there may be an election"
 
 
-def test_a_board_that_gets_answers_stays_on_its_channel():
-    """A board without an identity has no leader, but others answer its HELLO. It would miss that on
+def test_a_node_that_gets_answers_stays_on_its_channel():
+    """A node without an identity has no leader, but others answer its HELLO. It would miss that on
     another channel (fuzz 740)."""
-    board = Board()
+    node = ChannelNode()
     for _ in range(6):
-        said = board.run(1500)
-        assert said == [] and board.channel == 1
-        board.channels.answered(board.now)
-    board.visit()
-    board.channels.answered(board.now)  # on another channel, an answer does not count
-    assert DISCOVER in [kind for kind, _, _ in board.run(100)]
+        said = node.run(1500)
+        assert said == [] and node.channel == 1
+        node.channels.answered(node.now)
+    node.visit()
+    node.channels.answered(node.now)  # on another channel, an answer does not count
+    assert DISCOVER in [kind for kind, _, _ in node.run(100)]
 
 
-def test_only_an_answer_to_the_last_question_moves_a_board():
-    board = Board()
-    old = board.visit()
-    board.run(400)
-    data = board.visit()
-    board.announce(6, b"", 9)
-    board.announce(6, old, 9)
-    board.announce(6, bytes(8), 9)
-    board.announce(77, data, 9)
-    assert board.channels.home == 1 and not board.kept
-    board.announce(6, data, 9)
-    assert board.channels.home == board.channel == 6 and board.kept == [6]
+def test_only_an_answer_to_the_last_question_moves_a_node():
+    node = ChannelNode()
+    old = node.visit()
+    node.run(400)
+    data = node.visit()
+    node.announce(6, b"", 9)
+    node.announce(6, old, 9)
+    node.announce(6, bytes(8), 9)
+    node.announce(77, data, 9)
+    assert node.channels.home == 1 and not node.kept
+    node.announce(6, data, 9)
+    assert node.channels.home == node.channel == 6 and node.kept == [6]
 
 
 def test_the_answer_with_the_later_commit_index_counts():
-    board = Board()
-    board.announce(6, board.visit(), 9)
-    board.announce(4, board.visit(), 8)
-    assert board.channels.home == 6
-    board.announce(4, board.visit(), 10)
-    assert board.channels.home == 4
+    node = ChannelNode()
+    node.announce(6, node.visit(), 9)
+    node.announce(4, node.visit(), 8)
+    assert node.channels.home == 6
+    node.announce(4, node.visit(), 10)
+    assert node.channels.home == 4
 
 
-def test_a_board_tells_the_leader_where_a_collector_is():
-    board = Board()
-    board.announce(6, board.visit(), src=NOBODY)
-    assert board.channels.home == 1, "a collector alone moves no board"
-    board.run(2)
-    assert board.channel == 1
-    board.raft.leader = 2
-    assert board.orders() == {6}
+def test_a_node_tells_the_leader_where_a_collector_is():
+    node = ChannelNode()
+    node.announce(6, node.visit(), src=NOBODY)
+    assert node.channels.home == 1, "a collector alone moves no node"
+    node.run(2)
+    assert node.channel == 1
+    node.raft.leader = 2
+    assert node.orders() == {6}
 
 
-def test_a_board_that_has_begun_a_new_epoch_finds_a_collector():
-    board = Board()
+def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
+    node = ChannelNode()
     for channel in (6, 4):
-        board.run(1000 * channel)
-        board.announce(channel, board.visit(), src=NOBODY)
-        board.raft.leader = 2
-        assert board.orders() == {channel}
-        board.raft.leader = NOBODY
-        board.codec.renew(board.now)
+        node.run(1000 * channel)
+        node.announce(channel, node.visit(), src=NOBODY)
+        node.raft.leader = 2
+        assert node.orders() == {channel}
+        node.raft.leader = NOBODY
+        node.codec.renew(node.now)
 
 
-def test_a_board_that_waits_for_the_leader_visits_no_channel():
-    board = Board()
-    board.raft.leader = 2
-    board.raft.election_at_ms = 1_000_000
-    board.proposals.propose(set_command(1, 2), None)
-    assert DISCOVER not in [kind for kind, _, _ in board.run(15_000)]
-    board.channels._proposals = Proposals(board.raft)
-    assert DISCOVER in [kind for kind, _, _ in board.run(15_000)]
+def test_a_node_that_waits_for_the_leader_visits_no_channel():
+    node = ChannelNode()
+    node.raft.leader = 2
+    node.raft.election_at_ms = 1_000_000
+    node.proposals.propose(set_command(1, 2), None)
+    assert DISCOVER not in [kind for kind, _, _ in node.run(15_000)]
+    node.channels._proposals = Proposals(node.raft)
+    assert DISCOVER in [kind for kind, _, _ in node.run(15_000)]
 
 
-def test_a_board_in_a_routers_network_visits_no_other_channel():
-    board = Board()
-    board.router = 1
-    assert board.run(10_000) == [] and not board.channels.is_held
-    board.router = None
-    board.visit()
+def test_a_node_in_a_routers_network_visits_no_other_channel():
+    node = ChannelNode()
+    node.router = 1
+    assert node.run(10_000) == [] and not node.channels.is_held
+    node.router = None
+    node.visit()
 
 
-def test_a_board_returns_to_the_cluster_when_its_program_leaves_the_router():
-    board = Board()
-    board.router = 4
-    assert board.run(5000) == [] and board.channel == 4 and board.channels.is_held
-    board.router = None
-    board.run(2000)
-    assert board.channel == 1 and not board.channels.is_held
+def test_a_node_returns_to_the_cluster_when_its_program_leaves_the_router():
+    node = ChannelNode()
+    node.router = 4
+    assert node.run(5000) == [] and node.channel == 4 and node.channels.is_held
+    node.router = None
+    node.run(2000)
+    assert node.channel == 1 and not node.channels.is_held
 
 
 def test_recorded_frames_of_a_collector_do_not_end_the_search_for_it():
     """Somebody plays back every 2.5 s what the collector sent before its router moved."""
-    board = Board()
-    board.raft.leader = 2
+    node = ChannelNode()
+    node.raft.leader = 2
     calls = []
 
     def announce_here(data):
-        call = told(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=board.now)
+        call = told(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=node.now)
         calls.append(call)
-        board.channels.hear(call, board.now)
+        node.channels.hear(call, node.now)
 
     announce_here(b"")
-    announce_here(echo(told(DISCOVER, 1, seq=board.now)))
+    announce_here(echo(told(DISCOVER, 1, seq=node.now)))
     looks = 0
     for _ in range(12):
         for _ in range(2500):
-            board.raft.election_at_ms = board.now + 500
-            board.run(1)
-            looks += board.channel != 1
-        board.channels.hear(calls[-1], board.now)
+            node.raft.election_at_ms = node.now + 500
+            node.run(1)
+            looks += node.channel != 1
+        node.channels.hear(calls[-1], node.now)
     assert looks > 100

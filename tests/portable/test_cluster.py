@@ -11,15 +11,15 @@ from tests.portable.testbed import running
 CALL_MS = 5  # between two calls of the callbacks
 
 
-class Boards:
-    """Three boards, each with the `Cluster` that its program gets."""
+class Nodes:
+    """Three nodes, each with the `Cluster` that its program gets."""
 
     def __init__(self):
         self.testbed = running()
         self.errors = []
         self.seen = {
-            me: Cluster(board.driver.replica, self.errors.append)
-            for me, board in self.testbed.boards.items()
+            me: Cluster(node.driver.replica, self.errors.append)
+            for me, node in self.testbed.nodes.items()
         }
         self.run(CALL_MS)
 
@@ -34,7 +34,7 @@ class Boards:
                     cluster.call_back()
 
     def isolate(self, *alone):
-        """Cut the connections of these boards."""
+        """Cut the connections of these nodes."""
         self.testbed.cut = {
             (a, b) for a in self.seen for b in self.seen if a in alone or b in alone
         }
@@ -72,88 +72,88 @@ class Boards:
         return result
 
 
-def test_changes_from_any_board_and_their_outcomes():
-    boards = Boards()
-    for me, number in ((boards.leader(), 1), (boards.follower(), 2)):
-        outcome = boards.do(boards[me].set(number, 30 + number))
+def test_changes_from_any_node_and_their_outcomes():
+    nodes = Nodes()
+    for me, number in ((nodes.leader(), 1), (nodes.follower(), 2)):
+        outcome = nodes.do(nodes[me].set(number, 30 + number))
         assert outcome and outcome.code == COMMITTED and outcome.value == 30 + number
         assert outcome.is_certain and outcome.index > 0
-    assert boards.do(boards[1].add(1, 4)).value == 35
-    assert boards.do(boards[2].cas(1, 35, 36))
-    outcome = boards.do(boards[3].cas(1, 35, 37))
+    assert nodes.do(nodes[1].add(1, 4)).value == 35
+    assert nodes.do(nodes[2].cas(1, 35, 36))
+    outcome = nodes.do(nodes[3].cas(1, 35, 37))
     assert not outcome and outcome.code == MISMATCH and outcome.is_certain
     assert repr(outcome) == "<rejected: the place holds another value>"
-    assert boards.do(boards[1].add("lamp", 1)).value == 1
-    assert boards.do(boards[2].delete("lamp")).value is None
-    assert [boards[me].leader for me in (1, 2, 3)] == [boards.leader()] * 3
-    assert boards[1].members == [(1, True), (2, True), (3, True)] and boards[1].term > 0
+    assert nodes.do(nodes[1].add("lamp", 1)).value == 1
+    assert nodes.do(nodes[2].delete("lamp")).value is None
+    assert [nodes[me].leader for me in (1, 2, 3)] == [nodes.leader()] * 3
+    assert nodes[1].members == [(1, True), (2, True), (3, True)] and nodes[1].term > 0
 
 
 def test_reads_at_each_level():
-    boards = Boards()
-    boards.do(boards[1].set(2, 34))
+    nodes = Nodes()
+    nodes.do(nodes[1].set(2, 34))
     for me in (1, 2, 3):
-        assert boards.do(boards[me].get(2)) == boards.do(boards[me].get(2, LEASE)) == 34
-        assert boards.do(boards[me].get(2, STALE)) == 34
-        assert boards.do(boards[me].get("lamp")) is None is boards.do(boards[me].get(9, STALE))
+        assert nodes.do(nodes[me].get(2)) == nodes.do(nodes[me].get(2, LEASE)) == 34
+        assert nodes.do(nodes[me].get(2, STALE)) == 34
+        assert nodes.do(nodes[me].get("lamp")) is None is nodes.do(nodes[me].get(9, STALE))
 
 
 def test_an_impossible_place_or_value_is_explained():
-    boards = Boards()
+    nodes = Nodes()
     for coroutine, text in (
-        (boards[1].set(2, 1 << 31), "32 bits"),
-        (boards[1].set("2", 1), "not only digits"),
-        (boards[1].set("lamp", b"on"), "a whole number or a text"),
-        (boards[1].get(-1), "a place has a number of 0 to 65535"),
-        (boards[1].get("", STALE), "a name of 1 to 32 bytes"),
+        (nodes[1].set(2, 1 << 31), "32 bits"),
+        (nodes[1].set("2", 1), "not only digits"),
+        (nodes[1].set("lamp", b"on"), "a whole number or a text"),
+        (nodes[1].get(-1), "a place has a number of 0 to 65535"),
+        (nodes[1].get("", STALE), "a name of 1 to 32 bytes"),
     ):
-        assert text in str(raises(ValueError, boards.do, coroutine)), text
+        assert text in str(raises(ValueError, nodes.do, coroutine)), text
 
 
 def test_without_a_majority_the_outcome_is_unknown():
-    boards = Boards()
-    me = boards.leader()
-    assert boards.do(boards[me].set(2, 34))
-    boards.isolate(*[other for other in (1, 2, 3) if other != me])
-    outcome = boards.do(boards[me].set(2, 35), 3500)
+    nodes = Nodes()
+    me = nodes.leader()
+    assert nodes.do(nodes[me].set(2, 34))
+    nodes.isolate(*[other for other in (1, 2, 3) if other != me])
+    outcome = nodes.do(nodes[me].set(2, 35), 3500)
     assert not outcome and outcome.code == UNKNOWN and not outcome.is_certain
-    assert "no leader" in str(raises(NoLeader, boards.do, boards[me].get(2), 3500))
-    assert boards.do(boards[me].get(2, STALE), 20) == 34
+    assert "no leader" in str(raises(NoLeader, nodes.do, nodes[me].get(2), 3500))
+    assert nodes.do(nodes[me].get(2, STALE), 20) == 34
 
 
 def test_callbacks_get_changes_and_new_leaders():
-    boards = Boards()
+    nodes = Nodes()
     told = []
     for me in (1, 2, 3):
-        boards[me].on_change(lambda place, value, me=me: told.append((me, place, value)))
-    boards.do(boards[2].set(3, 7))
-    boards.do(boards[2].set(3, 7))
+        nodes[me].on_change(lambda place, value, me=me: told.append((me, place, value)))
+    nodes.do(nodes[2].set(3, 7))
+    nodes.do(nodes[2].set(3, 7))
     assert sorted(told) == [(1, 3, 7), (2, 3, 7), (3, 3, 7)]
     leaders = []
-    watcher = boards.follower()
-    boards[watcher].on_leader(leaders.append)
-    old = boards.leader()
-    boards.isolate(old)
-    boards.run(1500)
-    assert leaders[-1] == boards[watcher].leader != old
+    watcher = nodes.follower()
+    nodes[watcher].on_leader(leaders.append)
+    old = nodes.leader()
+    nodes.isolate(old)
+    nodes.run(1500)
+    assert leaders[-1] == nodes[watcher].leader != old
 
 
 def check_quorum_lost_and_back(with_leader):
-    boards = Boards()
-    alone = boards.leader() if with_leader else boards.follower()
+    nodes = Nodes()
+    alone = nodes.leader() if with_leader else nodes.follower()
     events = []
-    boards[alone].on_quorum_lost(lambda: events.append(("lost", boards.testbed.now_ms)))
-    boards[alone].on_quorum(lambda: events.append(("back", boards.testbed.now_ms)))
-    boards.run(1000)
+    nodes[alone].on_quorum_lost(lambda: events.append(("lost", nodes.testbed.now_ms)))
+    nodes[alone].on_quorum(lambda: events.append(("back", nodes.testbed.now_ms)))
+    nodes.run(1000)
     assert events == []
-    began_ms = boards.testbed.now_ms
-    boards.isolate(alone)
-    boards.run(2000)
+    began_ms = nodes.testbed.now_ms
+    nodes.isolate(alone)
+    nodes.run(2000)
     assert [name for name, _ in events] == ["lost"]
-    assert events[0][1] - began_ms <= boards[alone].quorum_bound_ms + CALL_MS
-    assert boards[alone].leader is None and not boards[alone].is_leader
-    boards.isolate()
-    boards.run(1500)
+    assert events[0][1] - began_ms <= nodes[alone].quorum_bound_ms + CALL_MS
+    assert nodes[alone].leader is None and not nodes[alone].is_leader
+    nodes.isolate()
+    nodes.run(1500)
     assert [name for name, _ in events] == ["lost", "back"]
 
 
@@ -162,61 +162,61 @@ def test_callbacks_learn_in_time_that_the_quorum_is_lost_or_back():
     check_quorum_lost_and_back(False)
 
 
-def test_a_board_that_hears_only_a_lonely_leader_learns_it_in_time():
-    """The leader must notice first that it is alone, and then the board that the leader is gone."""
-    boards = Boards()
-    leader, gone = boards.leader(), boards.follower()
+def test_a_node_that_hears_only_a_lonely_leader_learns_it_in_time():
+    """The leader must notice first that it is alone, and then the node that the leader is gone."""
+    nodes = Nodes()
+    leader, gone = nodes.leader(), nodes.follower()
     other = [me for me in (1, 2, 3) if me not in (leader, gone)][0]
-    boards.isolate(gone)
-    boards.run(500)
+    nodes.isolate(gone)
+    nodes.run(500)
     lost = []
-    boards[other].on_quorum_lost(lambda: lost.append(boards.testbed.now_ms))
-    began_ms = boards.testbed.now_ms
-    boards.testbed.cut.add((other, leader))
+    nodes[other].on_quorum_lost(lambda: lost.append(nodes.testbed.now_ms))
+    began_ms = nodes.testbed.now_ms
+    nodes.testbed.cut.add((other, leader))
     for _ in range(2000):
-        boards.run(1)
+        nodes.run(1)
         if lost:
             break
-    assert lost and lost[0] - began_ms <= boards[other].quorum_bound_ms + CALL_MS
+    assert lost and lost[0] - began_ms <= nodes[other].quorum_bound_ms + CALL_MS
 
 
 def test_if_a_callback_raises_it_is_reported_and_the_others_are_called():
-    boards = Boards()
+    nodes = Nodes()
     told = []
 
     def fails(place, value):
         raise RuntimeError("of the program")
 
-    boards[1].on_change(fails)
-    boards[1].on_change(lambda place, value: told.append(value))
-    boards.do(boards[1].set(0, 5))
-    assert told == [5] and [str(error) for error in boards.errors] == ["of the program"]
-    boards[1].forget_callbacks()
-    boards.do(boards[1].set(0, 6))
+    nodes[1].on_change(fails)
+    nodes[1].on_change(lambda place, value: told.append(value))
+    nodes.do(nodes[1].set(0, 5))
+    assert told == [5] and [str(error) for error in nodes.errors] == ["of the program"]
+    nodes[1].forget_callbacks()
+    nodes.do(nodes[1].set(0, 6))
     assert told == [5]
 
 
 def test_too_many_proposals_at_once_are_refused_as_busy():
-    boards = Boards()
+    nodes = Nodes()
     outcomes = []
 
     async def flood():
-        tasks = [asyncio.create_task(boards[1].add(0, 1)) for _ in range(3 * CAPACITY)]
+        tasks = [asyncio.create_task(nodes[1].add(0, 1)) for _ in range(3 * CAPACITY)]
         for task in tasks:
             outcomes.append(await task)
 
-    boards.do(flood(), 3500)
+    nodes.do(flood(), 3500)
     codes = [outcome.code for outcome in outcomes]
     assert set(codes) == {COMMITTED, BUSY} and codes.count(COMMITTED) >= 16
-    assert boards.do(boards[2].get(0)) == codes.count(COMMITTED)
+    assert nodes.do(nodes[2].get(0)) == codes.count(COMMITTED)
 
 
 def test_after_a_snapshot_only_changed_places_are_reported():
-    boards = Boards()
-    machine = boards.testbed[1].driver.machine
+    nodes = Nodes()
+    machine = nodes.testbed[1].driver.machine
     holding([1, 2, 3], machine)
     told = []
-    boards[1].on_change(lambda place, value: told.append((place, value)))
+    nodes[1].on_change(lambda place, value: told.append((place, value)))
     machine.restore(holding([1, 9, 3, 4]).snapshot())
-    boards[1].call_back()
+    nodes[1].call_back()
     assert sorted(told) == [(1, 9), (3, 4)]

@@ -7,7 +7,7 @@ from raftnow.firmware.cluster import Cluster
 from raftnow.raft.database import set_command
 from raftnow.raft.message import LEASE, LINEARIZABLE, STALE
 from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.test_cluster import CALL_MS, Boards
+from tests.portable.test_cluster import CALL_MS, Nodes
 
 # Valid arguments for each public method that takes any.
 VALID_ARGUMENTS = {
@@ -41,77 +41,77 @@ async def use(cluster, name, arguments):
         return error
 
 
-def finish(boards, coroutine):
+def finish(nodes, coroutine):
     """Run the nodes until `coroutine` has ended. An exception in a node's loop passes through."""
-    result = boards.do(coroutine, 4000, until_done=True)
-    boards.run(CALL_MS)
+    result = nodes.do(coroutine, 4000, until_done=True)
+    nodes.run(CALL_MS)
     return result
 
 
-def rejection(boards, me, name, *arguments):
+def rejection(nodes, me, name, *arguments):
     """The exception that the app on node `me` gets from this call."""
-    error = finish(boards, use(boards[me], name, arguments))
+    error = finish(nodes, use(nodes[me], name, arguments))
     assert isinstance(error, Exception), (name, arguments)
     return error
 
 
-def check_still_commits(boards):
+def check_still_commits(nodes):
     """Every node still reads and writes, and none has sent a frame that the others drop."""
-    for me in boards.seen:
-        boards[me].forget_callbacks()
-        value = finish(boards, boards[me].add("alive", 1)).value
-        assert value and finish(boards, boards[me].get("alive")) == value
-        assert not any(boards.testbed[me].driver.codec.drops.values())
+    for me in nodes.seen:
+        nodes[me].forget_callbacks()
+        value = finish(nodes, nodes[me].add("alive", 1)).value
+        assert value and finish(nodes, nodes[me].get("alive")) == value
+        assert not any(nodes.testbed[me].driver.codec.drops.values())
 
 
 def test_odd_values_in_any_argument_do_not_reach_the_node():
-    boards = Boards()
-    for me in (boards.leader(), boards.follower()):
+    nodes = Nodes()
+    for me in (nodes.leader(), nodes.follower()):
         for name in PUBLIC_NAMES:
             valid = VALID_ARGUMENTS.get(name, ())
-            assert not isinstance(finish(boards, use(boards[me], name, valid)), Exception), name
+            assert not isinstance(finish(nodes, use(nodes[me], name, valid)), Exception), name
             for position in range(len(valid)):
                 for odd in ODD_VALUES:
                     arguments = valid[:position] + (odd,) + valid[position + 1 :]
-                    finish(boards, use(boards[me], name, arguments))
-                    boards.testbed.frames.clear()
-            check_still_commits(boards)
+                    finish(nodes, use(nodes[me], name, arguments))
+                    nodes.testbed.frames.clear()
+            check_still_commits(nodes)
 
 
 def test_get_rejects_everything_but_a_read_level():
-    boards = Boards()
-    me = boards.follower()
+    nodes = Nodes()
+    me = nodes.follower()
     for odd in ODD_VALUES:
-        assert "get() has no default value" in str(rejection(boards, me, "get", "title", odd)), odd
+        assert "get() has no default value" in str(rejection(nodes, me, "get", "title", odd)), odd
     for level in (STALE, LINEARIZABLE, LEASE):
-        assert finish(boards, boards[me].get(0, level)) == 0
+        assert finish(nodes, nodes[me].get(0, level)) == 0
 
 
 def test_propose_rejects_bad_arguments_before_anything_is_sent():
-    boards = Boards()
-    me = boards.follower()
+    nodes = Nodes()
+    me = nodes.follower()
     command = set_command("key", 1)
     for odd in ("set", 5, [1, 2], None):
-        assert isinstance(rejection(boards, me, "propose", odd), TypeError), odd
-    assert isinstance(rejection(boards, me, "propose", bytes(COMMAND_MAX + 1)), ValueError)
-    assert isinstance(rejection(boards, me, "propose", command, -1), ValueError)
-    assert finish(boards, boards[me].get("key")) is None
-    assert finish(boards, boards[me].propose(bytearray(command), "key")).value == 1
+        assert isinstance(rejection(nodes, me, "propose", odd), TypeError), odd
+    assert isinstance(rejection(nodes, me, "propose", bytes(COMMAND_MAX + 1)), ValueError)
+    assert isinstance(rejection(nodes, me, "propose", command, -1), ValueError)
+    assert finish(nodes, nodes[me].get("key")) is None
+    assert finish(nodes, nodes[me].propose(bytearray(command), "key")).value == 1
 
 
 def test_a_callback_that_cannot_be_called_is_rejected_when_it_is_registered():
-    boards = Boards()
+    nodes = Nodes()
     for name in PUBLIC_NAMES:
         if name.startswith("on_"):
-            assert "without ()" in str(rejection(boards, 1, name, None)), name
+            assert "without ()" in str(rejection(nodes, 1, name, None)), name
 
 
 def test_an_error_of_the_state_machine_in_a_read_is_raised_in_the_app():
     """A custom state machine may accept a key at the call, and raise when the answer is due."""
-    boards = Boards()
-    me = boards.follower()
+    nodes = Nodes()
+    me = nodes.follower()
     values = []
-    boards.testbed[me].driver.machine.get = lambda key: values.pop()
+    nodes.testbed[me].driver.machine.get = lambda key: values.pop()
     for call in (("get", 0), ("set", 0, 1)):
         values.append(0)
-        assert isinstance(rejection(boards, me, *call), IndexError), call
+        assert isinstance(rejection(nodes, me, *call), IndexError), call

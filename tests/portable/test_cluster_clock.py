@@ -7,7 +7,7 @@ _WRAP_MS = 1 << 30
 
 
 def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
-    """A board hears a heartbeat after each of `delays` (ms). Returns its ClusterClock and the error
+    """A node hears a heartbeat after each of `delays` (ms). Returns its ClusterClock and the error
     (ms) after each heartbeat."""
     clock = clock or ClusterClock()
     errors = []

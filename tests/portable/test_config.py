@@ -81,7 +81,7 @@ def test_an_error_names_the_missing_setting():
         assert name in str(raises(ConfigError, Config, values))
 
 
-def test_a_board_that_joins_has_no_first_configuration():
+def test_a_node_that_joins_has_no_first_configuration():
     assert Config(changed(voters=[])).first.members == ()
 
 

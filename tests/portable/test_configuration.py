@@ -56,7 +56,7 @@ def test_what_is_no_configuration_is_refused():
 
 
 def test_a_frame_with_a_malformed_configuration_is_dropped():
-    """It would take effect at once, on every board that appends it."""
+    """It would take effect at once, on every node that appends it."""
     table = led()
     good = Configuration([(1, 1, VOTER, 0)]).encode()
     for data, reason in ((good, None), (good[:-1], "body"), (good + good, "body")):

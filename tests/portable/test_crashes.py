@@ -1,4 +1,4 @@
-"""A board counts its crashes in a row, and its crash log stays small."""
+"""A node counts its crashes in a row, and its crash log stays small."""
 
 import os
 
@@ -16,16 +16,16 @@ def read(path=LOG):
 
 
 def boot(numbers, cause):
-    """Start a board; returns (the crash that it could not log, True if it stays at the prompt)."""
-    board = Crashes(numbers)
-    crash = board.unseen(cause)
-    stops = board.are_many()
+    """Start a node; returns (the crash that it could not log, True if it stays at the prompt)."""
+    node = Crashes(numbers)
+    crash = node.unseen(cause)
+    stops = node.are_many()
     if not stops:
-        board.began()
+        node.began()
     return crash, stops
 
 
-def test_several_crashes_in_a_row_stop_the_board_only_once():
+def test_several_crashes_in_a_row_stop_the_node_only_once():
     numbers = MemoryNumbers()
     assert boot(numbers, POWER_ON) == (None, False)
     for n in range(1, MANY):
@@ -37,7 +37,7 @@ def test_several_crashes_in_a_row_stop_the_board_only_once():
     assert Crashes(numbers).starts() == MANY + 1
 
 
-def test_a_board_that_runs_well_forgets_earlier_crashes():
+def test_a_node_that_runs_well_forgets_earlier_crashes():
     numbers = MemoryNumbers()
     for _ in range(3 * MANY):
         boot(numbers, POWER_ON)
@@ -69,23 +69,23 @@ def test_a_crash_that_the_firmware_could_not_log_is_counted():
 def test_if_nvs_is_full_nothing_is_counted():
     numbers = MemoryNumbers()
     numbers.set = lambda name, value: False
-    for board in (Crashes(numbers), Crashes(None)):
-        board.began()
-        assert not board.crashed()
-        assert board.unseen(WATCHDOG) is None and not board.are_many()
+    for node in (Crashes(numbers), Crashes(None)):
+        node.began()
+        assert not node.crashed()
+        assert node.unseen(WATCHDOG) is None and not node.are_many()
 
 
 def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
-    """An app can fill NVS and then crash the board. Only a start without it ends that loop."""
+    """An app can fill NVS and then crash the node. Only a start without it ends that loop."""
     for is_full in (False, True):
         for cause in (POWER_ON, SOFT, RESET, WATCHDOG):
             numbers = MemoryNumbers()
             if is_full:
                 numbers.set = lambda name, value: False
-            board = Crashes(numbers)
-            board.unseen(cause)
-            board.began()
-            assert board.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
+            node = Crashes(numbers)
+            node.unseen(cause)
+            node.began()
+            assert node.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
 
 
 def test_the_log_keeps_the_last_entries_and_stays_small():

@@ -140,7 +140,7 @@ def test_a_bad_command_changes_nothing():
         assert machine.apply(b"\x04" + command[1:]) == BAD_COMMAND
     bad = [
         b"\x01\xff\x011",  # no place
-        b"\x01\xfe\xff\xff\xff\xff\x011",  # place -1, with which no board could start again
+        b"\x01\xfe\xff\xff\xff\xff\x011",  # place -1, with which no node could start again
         b"\x01\xfe\x00\x00\x01\x00\x011",  # place 65536
         b"\x01\x0212\x011",  # a name of digits
         b"\x01\x00\x011",  # a name of no letters

@@ -67,7 +67,7 @@ def test_a_vote_of_an_older_term_does_not_count():
 
 
 def test_an_order_to_take_over_counts_in_its_own_term_only():
-    """Thesis 3.10. The same board leads again: played back, its old order would depose it."""
+    """Thesis 3.10. The same node leads again: played back, its old order would depose it."""
     table = led()
     table[1].become_follower(1, NOBODY)
     table.elect(1)
@@ -323,7 +323,7 @@ def test_a_vote_that_is_given_again_costs_no_time():
     assert table[2].election_at_ms == at_ms
 
 
-def test_boards_wait_for_different_times():
+def test_nodes_wait_for_different_times():
     """§5.2, §9.3: else they would ask for votes together, again and again."""
     waits = set()
     for drawn in (0, 50, 99):

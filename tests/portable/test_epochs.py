@@ -1,4 +1,4 @@
-"""Frame numbers run out after 12 days, and encryption must not use one twice. So a board begins a
+"""Frame numbers run out after 12 days, and encryption must not use one twice. So a node begins a
 new epoch before."""
 
 from raftnow.collector.finder import Finder
@@ -17,7 +17,7 @@ def led():
 
 
 def age(testbed, number):
-    """Leave hardly any frame numbers to board `number`."""
+    """Leave hardly any frame numbers to node `number`."""
     codec = testbed[number].driver.codec
     codec.began_ms -= END_MS - 2**20 - 100 - codec.clock(testbed.now_ms)
 
@@ -25,16 +25,16 @@ def age(testbed, number):
 def test_before_frame_numbers_run_out_a_new_epoch_begins():
     testbed = led()
     leader = testbed.leader().number
-    epochs = {me: testbed[me].driver.codec.epoch for me in testbed.boards}
-    for me in testbed.boards:
+    epochs = {me: testbed[me].driver.codec.epoch for me in testbed.nodes}
+    for me in testbed.nodes:
         age(testbed, me)
     silent_ms = 0
     for _ in range(2000):
         testbed.run(1)
         silent_ms += testbed.leader() is None
-    for me, board in testbed.boards.items():
-        assert board.driver.codec.epoch == epochs[me] + 1 == board.raft.epoch
-        assert board.driver.codec.seq < 10_000
+    for me, node in testbed.nodes.items():
+        assert node.driver.codec.epoch == epochs[me] + 1 == node.raft.epoch
+        assert node.driver.codec.seq < 10_000
     assert testbed[leader].raft.role != LEADER, "it has handed over"
     assert silent_ms < 300
     testbed.open_session(testbed.leader().number)

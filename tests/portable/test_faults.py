@@ -8,24 +8,24 @@ from tests.portable.testbed import Testbed
 
 
 class FaultyTestbed(Testbed):
-    """A Testbed whose boards accept faults from the PC."""
+    """A Testbed whose nodes accept faults from the PC."""
 
     def __init__(self):
         super().__init__(step_ms=1, faults=True)
         self.boot(1, 2, 3)
         self.run(800)
-        for me in self.boards:
+        for me in self.nodes:
             self.introduce(me)
 
     def inject(self, dst, what, amount=0, lasts_s=2, members=()):
-        """Order a fault at board `dst`; returns the code of the outcome."""
+        """Order a fault at node `dst`; returns the code of the outcome."""
         self.pc_says(FAULT, dst, self.now_ms, body(amount, lasts_s, members), order=what)
         self.run(3)
         return self.pc_hears(OUTCOME)[-1].code
 
 
 def sent(testbed, me, ms):
-    """How many frames board `me` sends within `ms`."""
+    """How many frames node `me` sends within `ms`."""
     testbed.frames = []
     testbed.run(ms)
     return len([number for number, _ in testbed.frames if number == me])
@@ -42,7 +42,7 @@ def test_a_mute_leader_is_replaced_and_later_sends_again():
     assert sent(testbed, old, 1500) > 0
 
 
-def test_a_pc_can_heal_a_mute_and_deaf_board():
+def test_a_pc_can_heal_a_mute_and_deaf_node():
     testbed = FaultyTestbed()
     me = testbed.leader().number
     assert testbed.inject(me, MUTE, 100, 600) == ACCEPTED
@@ -59,11 +59,11 @@ def test_a_pc_can_heal_a_mute_and_deaf_board():
     assert 0 < sent(testbed, me, 1000) < usual, "a part of its frames is lost"
 
 
-def test_a_board_can_be_deaf_to_some_boards_only():
+def test_a_node_can_be_deaf_to_some_nodes_only():
     """One direction of one link."""
     testbed = FaultyTestbed()
     leader = testbed.leader().number
-    one, other = [me for me in testbed.boards if me != leader]
+    one, other = [me for me in testbed.nodes if me != leader]
     assert testbed.inject(one, DEAFEN, 100, 600, (other,)) == ACCEPTED
     testbed.run(1000)
     assert testbed.leader().number == leader
@@ -75,7 +75,7 @@ def test_a_board_can_be_deaf_to_some_boards_only():
     assert testbed[one].raft.term == before
 
 
-def test_the_short_frames_of_strangers_do_not_harm_a_deaf_board():
+def test_the_short_frames_of_strangers_do_not_harm_a_deaf_node():
     testbed = FaultyTestbed()
     me = testbed.leader().number
     assert testbed.inject(me, DEAFEN, 100) == ACCEPTED
@@ -96,7 +96,7 @@ def test_a_leader_steps_down_and_another_takes_over():
     assert testbed[old].raft.election_at_ms <= testbed.now_ms + 5, "and may stand again"
 
 
-def test_a_board_answers_before_it_pauses_or_restarts():
+def test_a_node_answers_before_it_pauses_or_restarts():
     testbed = FaultyTestbed()
     me = testbed.leader().number
     assert testbed.inject(me, PAUSE, 300) == ACCEPTED

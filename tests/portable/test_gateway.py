@@ -1,4 +1,4 @@
-"""One board serves the home's broker, and another one when it cannot."""
+"""One node serves the home's broker, and another one when it cannot."""
 
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
@@ -15,15 +15,15 @@ HOME = {"wifi": "Home", "broker": "10.0.0.5", "things": {"lamp": {"component": "
 
 
 class House(Testbed):
-    """Boards in reach of a router, behind which there is a broker."""
+    """Nodes in reach of a router, behind which there is a broker."""
 
     def __init__(self, n=3, turn_ms=5, **settings):
         super().__init__(n, home=HOME, **settings)
         self.turn_ms = turn_ms
         self.broker = Broker(lambda: self.now_ms)
-        for number in self.boards:
+        for number in self.nodes:
             self.routers[number] = Router(self.broker, lambda: self.now_ms)
-        for number in self.boards:
+        for number in self.nodes:
             self.start(number)
         self.until(lambda: self.served())
 
@@ -39,7 +39,7 @@ class House(Testbed):
 
     def run(self, ms):
         for _ in range(0, ms, 1000):
-            self.frames = []  # of hours: more than a board could hold
+            self.frames = []  # of hours: more than a node could hold
             super().run(min(ms, 1000))
 
     def until(self, is_done, ms=20_000):
@@ -51,7 +51,7 @@ class House(Testbed):
         return self.now_ms - began_ms
 
     def named(self):
-        """Number of the board that is to serve."""
+        """Number of the node that is to serve."""
         return self.leader().raft.sessions.shared[metadata.GATEWAY] & 0xFF
 
     def status(self):
@@ -72,7 +72,7 @@ class House(Testbed):
 
     def isolate(self, number: int) -> None:
         """The node loses the cluster, but not the router."""
-        others = [other for other in self.boards if other != number]
+        others = [other for other in self.nodes if other != number]
         self.cut = {(number, other) for other in others} | {(other, number) for other in others}
 
     def told(self, topic):
@@ -82,7 +82,7 @@ class House(Testbed):
         self.broker.want("raftnow/demo/database/%s/set" % place, text)
 
 
-def test_a_board_that_does_not_lead_serves():
+def test_a_node_that_does_not_lead_serves():
     house = House()
     assert house.named() not in (0, house.leader().number)
     house.until(lambda: house.told("database/4") == "0")
@@ -103,7 +103,7 @@ def test_a_change_that_is_said_at_most_once_counts_too():
     assert house.leader().driver.machine.values[1] == 7
 
 
-def test_another_board_serves_when_one_dies_and_no_change_is_lost():
+def test_another_node_serves_when_one_dies_and_no_change_is_lost():
     house = House(5)
     term = house.leader().raft.term
     for value in range(1, 9):
@@ -118,7 +118,7 @@ def test_another_board_serves_when_one_dies_and_no_change_is_lost():
     assert house.leader().raft.term == term
 
 
-def test_an_election_does_not_disturb_the_board_that_serves():
+def test_an_election_does_not_disturb_the_node_that_serves():
     """Not even if it wins. If it searched for the router again, the others would miss it."""
     house = House()
     first = house.named()
@@ -133,14 +133,14 @@ def test_an_election_does_not_disturb_the_board_that_serves():
     assert house.broker.served_by is serving and house.routers[first].tries == 1
 
 
-def test_a_board_may_serve_for_longer_than_its_reports_can_say():
+def test_a_node_may_serve_for_longer_than_its_reports_can_say():
     house = House()
     house[house.named()].driver.gateway._since_ms -= 60 * 86_400_000
     house.run(2000)
     assert house.status()[2] == SERVES and house.status()[3] > 48 * 86_400
 
 
-def test_a_board_that_is_cut_off_stops_and_does_not_come_back():
+def test_a_node_that_is_cut_off_stops_and_does_not_come_back():
     """The broker still hears it: two would throw each other out for ever."""
     house = House()
     first = house.named()
@@ -154,14 +154,14 @@ def test_a_board_that_is_cut_off_stops_and_does_not_come_back():
     assert house.broker.served_by is serving
 
 
-def test_a_board_whose_serving_part_stands_still_is_replaced():
+def test_a_node_whose_serving_part_stands_still_is_replaced():
     house = House()
     first = house.named()
     house[first].driver.gateway.turn = lambda now_ms: None
     assert house.until(lambda: house.named() != first and house.served()) < 7000
 
 
-def test_without_a_router_boards_look_for_it_less_and_less():
+def test_without_a_router_nodes_look_for_it_less_and_less():
     house = House()
     house.broker.has_router = False
     house.until(lambda: house.status()[2] == NO_ROUTER)
@@ -186,7 +186,7 @@ def test_a_broker_that_refuses_for_a_while():
     assert house.named() == first, "others would be refused, too"
 
 
-def test_a_board_whose_program_reads_a_lot_does_not_stand_still():
+def test_a_node_whose_program_reads_a_lot_does_not_stand_still():
     house = House()
     asked = []
 
@@ -206,11 +206,11 @@ def test_the_cluster_follows_the_router():
     house.broker.channel = 6
     house.kill(house.named())
     house.until(lambda: house.served() and house.status()[1] == 6)
-    assert {board.driver.channels.home for board in house.on()} == {6}
+    assert {node.driver.channels.home for node in house.on()} == {6}
 
 
 def test_a_router_that_restarts_moves_and_refuses():
-    """The cluster never loses its leader by that, nor a change; and soon after, a board serves."""
+    """The cluster never loses its leader by that, nor a change; and soon after, a node serves."""
     house = House(5)
     term = house.leader().raft.term
     for wanted in range(1, 13):
@@ -232,10 +232,10 @@ def test_what_has_gone_goes_at_the_broker_too():
     house = House()
     house.broker.kept["raftnow/demo/database/old"] = "3"
     house.broker.kept["raftnow/demo/database/2"] = "on"
-    house.broker.kept["raftnow/demo/board/9"] = "{}"
+    house.broker.kept["raftnow/demo/node/9"] = "{}"
     house.broker.said.clear()
     house.kill(house.named())
-    house.until(lambda: house.told("database/old") is None and house.told("board/9") is None)
+    house.until(lambda: house.told("database/old") is None and house.told("node/9") is None)
     house.until(lambda: house.told("database/2") == "0")
     said = [topic for topic, text in house.broker.said if not text]
     assert "homeassistant/number/raftnow_demo/database_old/config" in said
@@ -247,11 +247,11 @@ def test_what_leaves_at_once_is_small():
     house = House(7)
     for number in range(50):
         house.broker.kept["raftnow/demo/database/sensor %d" % number] = "told by another cluster"
-        house.broker.kept["raftnow/demo/board/%d" % (number + 90)] = "{}"
+        house.broker.kept["raftnow/demo/node/%d" % (number + 90)] = "{}"
     house.kill(house.named())
     house.run(60_000)
-    gone = [topic for topic in house.broker.kept if "/sensor " in topic or "/board/9" in topic]
-    assert not gone and house.told("board/7")
+    gone = [topic for topic in house.broker.kept if "/sensor " in topic or "/node/9" in topic]
+    assert not gone and house.told("node/7")
     assert house.broker.most_at_once < 2000
 
 
@@ -282,7 +282,7 @@ def test_messages_wait_where_they_take_no_heap():
 
 
 def test_changes_that_have_waited_come_one_after_another():
-    """Mosquitto 2.0 gives a board that comes back more at once than it asked for."""
+    """Mosquitto 2.0 gives a node that comes back more at once than it asked for."""
     house = House()
     house.kill(house.named())
     for value in range(1, 201):
@@ -300,7 +300,7 @@ def test_a_home_assistant_that_starts_is_told_all():
     house.until(lambda: house.told("database/lamp") == "0")
     house.broker.kept.clear()
     house.broker.say("homeassistant/status", "online")
-    house.until(lambda: house.told("database/lamp") and house.told("board/3"))
+    house.until(lambda: house.told("database/lamp") and house.told("node/3"))
 
 
 def test_what_nobody_can_mean_is_refused_and_harms_nobody():
@@ -351,7 +351,7 @@ def test_a_place_is_set_while_nobody_looks():
     assert "homeassistant/text/raftnow_demo/database_door/config" in house.broker.kept
 
 
-def test_a_busy_board_that_seldom_has_its_turn():
+def test_a_busy_node_that_seldom_has_its_turn():
     """What it does then takes time, and the clock goes on meanwhile."""
     house = House(turn_ms=100)
     house.run(3000)

@@ -108,7 +108,7 @@ def run_with_random_faults(seed: int) -> int:
     draws = Draws(seed)
     house = House(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
     broker = house.broker
-    applied = {number: [0] for number in house.boards}
+    applied = {number: [0] for number in house.nodes}
     for number, values in applied.items():
         house[number].driver.machine.changed = lambda key, value, to=values: to.append(value)
     sent = failovers = 0
@@ -119,7 +119,7 @@ def run_with_random_faults(seed: int) -> int:
         if fault < 2:
             house.isolate(gateway)
         elif fault == 2:
-            house.cut = {(gateway, other) for other in house.boards}
+            house.cut = {(gateway, other) for other in house.nodes}
         elif fault == 3:
             house.drop = lambda message, to: message.type == FORWARD and draws.below(10) > 0
         elif house.leader() is not None:
@@ -183,7 +183,7 @@ def test_gateway_that_is_elected_after_a_power_cut_does_not_search_as_leader():
     gateway = house.named()
     house.broker.has_router = False
     house.broker.served_by.close()
-    for number in house.boards:
+    for number in house.nodes:
         house.routers[number].leave(1)
         house.start(number)
     house.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
@@ -249,7 +249,7 @@ def test_flood_of_values_for_unknown_keys_is_bounded():
 def test_flood_of_states_for_unknown_nodes_is_bounded():
     def attack(house, connection, n):
         for part in range(4):
-            connection.deliver(0, 0, BASE + "board/%d" % (4 * n + part), "{}")
+            connection.deliver(0, 0, BASE + "node/%d" % (4 * n + part), "{}")
 
     check_bounded(attack, 3000)
 
@@ -299,7 +299,7 @@ def test_random_bytes_from_the_broker_only_end_the_connection():
 
 
 def test_messages_on_unexpected_topics_are_ignored():
-    topics = "x", BASE + "x", BASE + "board/²", BASE + "board/0", BASE + "board/1/set"
+    topics = "x", BASE + "x", BASE + "node/²", BASE + "node/0", BASE + "node/1/set"
     topics += BASE + "database/1/get", BASE + "database/%", BASE + "database/%ff"
     house = check_bounded(lambda house, to, n: house.broker.want(topics[n], "5"), 20 * len(topics))
     assert house.leader().values[1] == 0 and house.broker.unacknowledged() == 0
@@ -388,12 +388,12 @@ def test_client_pings_although_it_keeps_receiving():
 def test_removed_node_loses_its_entity():
     house = House(5)
     number = house.other_than(house.named())
-    config = "homeassistant/binary_sensor/raftnow_demo/board_%d/config" % number
+    config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
     house.until(lambda: config in house.broker.kept)
     house.kill(number)
     house.at_leader(membership.order, number, REMOVED)
     house.run(3000)
-    assert config not in house.broker.kept and house.told("board/%d" % number) is None
+    assert config not in house.broker.kept and house.told("node/%d" % number) is None
 
 
 def test_only_ascii_digits_make_a_number():

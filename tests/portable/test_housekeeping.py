@@ -1,4 +1,4 @@
-"""The watchdog is fed while the loop works, a board with a broken radio restarts, and garbage is
+"""The watchdog is fed while the loop works, a node with a broken radio restarts, and garbage is
 collected when nobody waits."""
 
 from raftnow.firmware.health.housekeeping import HEALTHY_MS, Garbage, RadioCheck, Watchdog
@@ -59,7 +59,7 @@ def test_a_radio_that_sends_nothing_is_noticed_at_once():
     assert "sends nothing" in check.failure(1010, may_be_alone=True)
 
 
-def test_a_board_that_hears_nobody_restarts_once():
+def test_a_node_that_hears_nobody_restarts_once():
     radio = Radio()
     check = RadioCheck(radio)
     for now_ms in range(0, 86_400_000, 60_000):

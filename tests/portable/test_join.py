@@ -1,4 +1,4 @@
-"""New boards begin a cluster together (docs/protocol.md, "Joining")."""
+"""New nodes begin a cluster together (docs/protocol.md, "Joining")."""
 
 from raftnow.raft.message import (
     HELLO,
@@ -10,7 +10,7 @@ from raftnow.raft.message import (
 from tests.portable.testbed import QUICK, Testbed
 
 
-def test_a_board_alone_waits_and_says_so():
+def test_a_node_alone_waits_and_says_so():
     """It cannot know if it is new or has lost its flash, so it takes no part."""
     testbed = Testbed(**QUICK)
     testbed.boot(2)
@@ -20,7 +20,7 @@ def test_a_board_alone_waits_and_says_so():
     assert {m.state for m in testbed.of(HELLO)} == {NEW}
 
 
-def test_new_boards_begin_when_they_are_a_majority():
+def test_new_nodes_begin_when_they_are_a_majority():
     testbed = Testbed(5, **QUICK)
     testbed.boot(1, 2)
     testbed.run(2000)
@@ -31,8 +31,8 @@ def test_new_boards_begin_when_they_are_a_majority():
         assert testbed[number].state == READY and testbed[number].driver.joining.takes_part()
 
 
-def test_a_majority_waits_a_moment_for_the_other_boards():
-    """A board that comes after the first election counts as one that has lost its flash."""
+def test_a_majority_waits_a_moment_for_the_other_nodes():
+    """A node that comes after the first election counts as one that has lost its flash."""
     testbed = Testbed(**QUICK)
     testbed.boot(1, 2)
     testbed.run(950)
@@ -41,7 +41,7 @@ def test_a_majority_waits_a_moment_for_the_other_boards():
     assert testbed.leader() is not None and testbed[1].state == JOINED
 
 
-def test_a_recorded_hello_does_not_count_as_a_new_board():
+def test_a_recorded_hello_does_not_count_as_a_new_node():
     """Rule 2. It may be from before the cluster began."""
     testbed = Testbed(**QUICK)
     testbed.boot(1)
@@ -66,9 +66,9 @@ def test_hellos_become_rarer():
     assert testbed[2].driver.joining._tries // 8 < 24, "beyond 30 bits"
 
 
-def test_a_first_board_with_an_unknown_chip_is_let_in_soon():
-    """If the first leader has not heard the HELLO of a board, its chip is 0 in the configuration.
-    The board then looks like another chip with the same id. It must not wait for `remove_ms`, which
+def test_a_first_node_with_an_unknown_chip_is_let_in_soon():
+    """If the first leader has not heard the HELLO of a node, its chip is 0 in the configuration.
+    The node then looks like another chip with the same id. It must not wait for `remove_ms`, which
     is ten minutes by default."""
     testbed = Testbed(3, False, **QUICK)
     testbed.boot(1, 2)

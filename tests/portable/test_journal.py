@@ -31,7 +31,7 @@ def written(backend):
 
 
 def begun(backend):
-    """The journal of a board that has an identity, and nothing else."""
+    """The journal of a node that has an identity, and nothing else."""
     journal = Journal(backend.open())
     journal.recover()
     journal.identity(3, 2, 77)

@@ -43,10 +43,10 @@ def heartbeat(table, leader=1):
     return frames
 
 
-def answers(table, frames, *boards):
-    """The acks of `boards` to `frames`, now; the leader has not heard them yet."""
+def answers(table, frames, *nodes):
+    """The acks of `nodes` to `frames`, now; the leader has not heard them yet."""
     for _, dst, frame in frames:
-        if dst in boards:
+        if dst in nodes:
             table[dst].now_ms = table.now_ms
             table.hand(dst, frame)
     acks, table.frames[:] = list(table.frames), []
@@ -60,7 +60,7 @@ def hear(table, frames):
 
 
 def led(n=3, settings=None):
-    """Board 1 leads; by now its last lease is over, and nobody has promised anything."""
+    """Node 1 leads; by now its last lease is over, and nobody has promised anything."""
     table = Table(n, settings)
     table.elect(1)
     quiet(table)
@@ -69,7 +69,7 @@ def led(n=3, settings=None):
 
 
 def quiet(table):
-    """Nobody sends anything for a long time, and board 1 still leads."""
+    """Nobody sends anything for a long time, and node 1 still leads."""
     table.wait(LONG_MS)
     for follower in table[1].followers.values():
         follower.heard_ms = table.now_ms
@@ -77,7 +77,7 @@ def quiet(table):
 
 
 def grants(table, me, now_ms, term=9, flags=0):
-    """True if board `me` would grant a vote at `now_ms` (it does, then)."""
+    """True if node `me` would grant a vote at `now_ms` (it does, then)."""
     table[me].outbox.drain(lambda m: None, True)
     asked = {"last_index": 99, "last_term": term, "flags": flags}
     table[me].step(told(VOTE_REQUEST, 2 if me != 2 else 3, term, **asked), now_ms)
@@ -131,7 +131,7 @@ def test_it_counts_from_the_oldest_heartbeat_in_the_majority():
 
 
 def test_only_acks_that_promise_count():
-    """Rule 5: an ack without that flag comes from a board that cannot keep such a long promise."""
+    """Rule 5: an ack without that flag comes from a node that cannot keep such a long promise."""
     table = led()
     heartbeat(table)
     seq = table[1].append_seq
@@ -141,7 +141,7 @@ def test_only_acks_that_promise_count():
 
 
 def test_a_promise_longer_than_it_keeps_is_not_given():
-    """After a reboot a board is silent for its own longest promise only (rules 4 and 5)."""
+    """After a reboot a node is silent for its own longest promise only (rules 4 and 5)."""
     table = led()
     short = Settings(election_min_ms=100, heartbeat_ms=50)
     table.members[2] = Member(2, table.voters, table.members[2].durable, short)
@@ -216,7 +216,7 @@ def test_it_is_void_when_the_members_change_until_later_heartbeats_are_answered(
 
 
 def test_a_leader_that_is_being_removed_does_not_count_itself():
-    """Thesis 4.2.2: board 2 alone has promised, of the three voters that there are from now on."""
+    """Thesis 4.2.2: node 2 alone has promised, of the three voters that there are from now on."""
     table = led(4)
     order(table[1], 1, REMOVED)
     hear(table, answers(table, heartbeat(table), 2))

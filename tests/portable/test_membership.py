@@ -33,7 +33,7 @@ def roles(table, me):
 
 
 def test_the_first_entry_of_a_cluster_is_its_first_configuration():
-    """A board that joins later knows nothing but the log. It tells the chips that were heard."""
+    """A node that joins later knows nothing but the log. It tells the chips that were heard."""
     table = Table()
     for me in table.voters:
         table[me].configuration = Configuration([(m, 1, VOTER, 0) for m in table.voters])
@@ -127,7 +127,7 @@ def test_no_change_while_leadership_is_handed_over():
 
 
 def test_two_voters_at_once_are_refused():
-    """Thesis 4.1: only then have any two majorities a member in common. To put another board into
+    """Thesis 4.1: only then have any two majorities a member in common. To put another node into
     a voter's place is two: one goes, one comes."""
     table = led()
     last = table[1].log.last_index
@@ -148,7 +148,7 @@ def test_a_change_that_leaves_no_majority_that_is_heard_is_refused():
     assert roles(table, 3)[1] == (2, REMOVED), "the one that is silent may go"
 
 
-def test_a_board_that_never_answered_this_leader_is_not_heard():
+def test_a_node_that_never_answered_this_leader_is_not_heard():
     """Voters may have elected a leader, and not hear it now."""
     table = led()
     table.wins(2, 3)
@@ -159,7 +159,7 @@ def test_a_board_that_never_answered_this_leader_is_not_heard():
 
 
 def test_an_ack_that_waited_shows_nothing_of_now():
-    """Found by fuzz, seed 10387 (liveness): board 3 dies, its last ack lies in the receive buffer
+    """Found by fuzz, seed 10387 (liveness): node 3 dies, its last ack lies in the receive buffer
     of a leader that stands still for long. If that counts as heard when it is read, the leader
     believes that 3 is there, and takes a voter away: the two that are left need 3."""
     table = led(3)
@@ -209,7 +209,7 @@ def test_learners_never_count_for_a_commit():
 
 
 def test_a_learner_gives_its_vote_for_it_may_be_a_voter_without_knowing():
-    """raft-rs #57, etcd #10998; rule 1: a board answers every request. Board 2
+    """raft-rs #57, etcd #10998; rule 1: a node answers every request. Node 2
     has the entry that makes 4 a voter; 4 does not, and without its vote nobody leads."""
     table = led()
     table.join(1, 4)
@@ -239,7 +239,7 @@ def test_a_leader_whose_removal_is_committed_steps_down_and_hands_over():
     """Thesis 4.2.2, and 3.10: the others need not wait for an election timeout."""
     table = led(3)
     table.cut = {(1, 2)}
-    table.write(1, set_command(0, 1))  # board 3 has most
+    table.write(1, set_command(0, 1))  # node 3 has most
     table.cut = {(2, 1)}
     index = order(table[1], 1, REMOVED)
     table.flush(1)
@@ -286,13 +286,13 @@ def test_a_candidate_that_is_no_voter_does_not_count_itself():
     table[1].election_at_ms = table.now_ms = table.now_ms + LONG_MS
     table.tick(0, [1])
     table.settle()
-    assert table[1].role != LEADER, "itself and board 2 are one voter of two"
+    assert table[1].role != LEADER, "itself and node 2 are one voter of two"
     table.cut = set()
     table.elect(1)
     assert table[1].commit_index > table[1].configuration_index and table[1].role == FOLLOWER
 
 
-def test_a_board_whose_removal_is_committed_does_not_stand():
+def test_a_node_whose_removal_is_committed_does_not_stand():
     """Nor does a learner."""
     for role in (REMOVED, LEARNER):
         table = led(3)
@@ -309,7 +309,7 @@ def test_a_board_whose_removal_is_committed_does_not_stand():
 
 
 def test_the_answers_of_others_have_no_say_and_neither_has_their_term():
-    """Rule 1: a removed board must not depose a leader. It is asked who it is."""
+    """Rule 1: a removed node must not depose a leader. It is asked who it is."""
     table = led()
     table.order(1, 3, REMOVED)
     for kind in (ACK, VOTE, SNAPSHOT_ACK):

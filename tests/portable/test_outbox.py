@@ -22,7 +22,7 @@ def test_what_makes_room_for_one_more_is_counted():
     assert sent(box) == [EVERYONE] and box.dropped == 3
 
 
-def test_without_memory_for_one_more_the_board_goes_on():
+def test_without_memory_for_one_more_the_node_goes_on():
     box = Outbox()
     box.add(ACK, 1, 1)
 

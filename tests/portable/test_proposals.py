@@ -1,4 +1,4 @@
-"""Any board forwards a command to the leader, and it is applied once."""
+"""Any node forwards a command to the leader, and it is applied once."""
 
 from raftnow.raft.database import add_command, set_command
 from raftnow.raft.message import (
@@ -33,7 +33,7 @@ def ask(table, me, command, fence=b""):
 
 
 def led(n=3, settings=None):
-    """Board 1 leads, and every board has its session open."""
+    """Node 1 leads, and every node has its session open."""
     table = Table(n, settings)
     table.elect(1)
     for me in table.voters:
@@ -44,11 +44,11 @@ def led(n=3, settings=None):
 
 
 def last_of(table, me):
-    """(index, term) of the last entry of board `me`'s log."""
+    """(index, term) of the last entry of node `me`'s log."""
     return table[me].log.last_index, table[me].log.last_term
 
 
-def test_any_board_is_asked():
+def test_any_node_is_asked():
     table = led()
     for me in (1, 3):
         answers = ask(table, me, set_command(2, 30 + me))
@@ -75,7 +75,7 @@ def test_fence_counts_towards_the_size_of_a_command():
     assert answers == [(BAD_COMMAND, 0, 0)]
 
 
-def test_the_first_command_of_a_board_opens_its_session():
+def test_the_first_command_of_a_node_opens_its_session():
     table = Table()
     table.elect(1)
     answers = ask(table, 3, set_command(2, 34))
@@ -89,7 +89,7 @@ def test_the_first_command_of_a_board_opens_its_session():
 
 
 def test_a_command_gets_its_number_in_a_session_that_is_applied():
-    """Before that, another log may open another board's session at the same index."""
+    """Before that, another log may open another node's session at the same index."""
     table = Table()
     table.elect(1)
     table.frames.clear()
@@ -123,8 +123,8 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
         assert [table[me].machine.values[0] for me in table.voters] == [1 + is_busy] * 3
 
 
-def test_a_command_is_put_into_no_session_of_another_board():
-    """Its board leads again before it knows that another log has replaced its own."""
+def test_a_command_is_put_into_no_session_of_another_node():
+    """Its node leads again before it knows that another log has replaced its own."""
     table = Table(5)
     table.elect(1)
     table.isolate(1)
@@ -160,7 +160,7 @@ def test_a_proposal_goes_to_one_leader_after_the_other_and_is_applied_once():
     appends = [f for f in table.frames if f[1] == 3]
     table.frames.clear()
     for _, dst, frame in appends:
-        table.hand(dst, frame)  # board 3 has it, and nobody hears board 3
+        table.hand(dst, frame)  # node 3 has it, and nobody hears node 3
     table.frames.clear()
     table.isolate(1)
     table.elect(3)
@@ -208,7 +208,7 @@ def outcomes(table, me):
 
 
 def opened(table, me=1):
-    """The id of the PC's session, opened through board `me`."""
+    """The id of the PC's session, opened through node `me`."""
     proposals = table.members[me].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     table.beat(1, 6)
@@ -300,7 +300,7 @@ def test_commands_that_share_an_entry_are_taken_one_by_one():
 
 
 def test_what_is_new_is_taken_beside_what_is_applied_already():
-    """The leader knows more than the board that asks, which sends all again that it waits for."""
+    """The leader knows more than the node that asks, which sends all again that it waits for."""
     table = led()
     own = table.members[2].proposals
     session, sequence = own._session, own._sequence + 1
@@ -334,7 +334,7 @@ def close(table, session):
 
 
 def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_room():
-    """The same for a board's own app: on that 'certain' no the board gives the command a number in
+    """The same for a node's own app: on that 'certain' no the node gives the command a number in
     a new session."""
     table = Table(3, Settings(snapshot_entries=8, keep_entries=0))
     table.elect(1)
@@ -393,7 +393,7 @@ def test_an_opening_or_a_command_that_fits_into_no_append_entries_is_refused():
 
 
 def test_copies_of_what_is_not_taken_grow_rare():
-    """If each board repeated each command every 100 ms, that would fill the channel, and nobody
+    """If each node repeated each command every 100 ms, that would fill the channel, and nobody
     could answer."""
     table = led()
     table.cut = {(1, 2)}

@@ -1,4 +1,4 @@
-"""A cluster is recovered without its majority, and then the lost boards return."""
+"""A cluster is recovered without its majority, and then the lost nodes return."""
 
 from raftnow.firmware import metadata
 from raftnow.firmware.config import Config
@@ -15,7 +15,7 @@ from tests.portable.testbed import QUICK, Testbed
 
 
 class Generations(Testbed):
-    """Boards of several generations. If one must rejoin, it restarts, as on the chip."""
+    """Nodes of several generations. If one must rejoin, it restarts, as on the chip."""
 
     def __init__(self, n):
         super().__init__(n, **QUICK)
@@ -25,32 +25,32 @@ class Generations(Testbed):
     def run(self, ms):
         for _ in range(ms // 5):
             self.now_ms += 5
-            for board in self.on():
+            for node in self.on():
                 try:
-                    board.driver.step()
+                    node.driver.step()
                 except MustRejoin:
-                    self.rejoined.append(board.number)
-                    board.boot()
-                if board.raft.role == LEADER:
-                    place = board.driver.journal.generation, board.raft.term, board.number
+                    self.rejoined.append(node.number)
+                    node.boot()
+                if node.raft.role == LEADER:
+                    place = node.driver.journal.generation, node.raft.term, node.number
                     self.leaders.add(place)
 
     def recover(self, number, generation):
-        """What `raftnow cluster recover` does with the board that continues."""
-        board = self.boards[number]
-        board.off()
+        """What `raftnow cluster recover` does with the node that continues."""
+        node = self.nodes[number]
+        node.off()
         values = {"id": number, "cluster": "demo", "key": "30" * 16, "generation": generation}
-        values["voters"] = [[number, board.found().identity[1], 1000 + number]]
+        values["voters"] = [[number, node.found().identity[1], 1000 + number]]
         values["promote_ms"] = 500
-        board.config = Config(values)
-        board.boot()
+        node.config = Config(values)
+        node.boot()
 
     def values(self):
-        return {board.number: board.values[0] for board in self.on()}
+        return {node.number: node.values[0] for node in self.on()}
 
 
 def majority_gone():
-    """Five boards, of which three seem to be lost. Returns (testbed, lost boards, the others)."""
+    """Five nodes, of which three seem to be lost. Returns (testbed, lost nodes, the others)."""
     testbed = Generations(5)
     testbed.boot(1, 2, 3, 4, 5)
     testbed.run(1500)
@@ -94,7 +94,7 @@ def recovered():
     return testbed
 
 
-def test_one_board_continues_and_the_other_joins_it():
+def test_one_node_continues_and_the_other_joins_it():
     testbed = recovered()
     assert testbed.rejoined == [5] and testbed.leader().raft.sessions.shared[metadata.CHANNEL] == 6
     assert testbed.members()[5] == (2, LEARNER), "with a new identity"
@@ -109,7 +109,7 @@ def test_one_board_continues_and_the_other_joins_it():
     assert testbed.rejoined == [5]
 
 
-def test_lost_boards_that_return_become_learners():
+def test_lost_nodes_that_return_become_learners():
     """They are a majority of the old generation, but elect no second leader."""
     testbed = recovered()
     testbed.write(8)
@@ -123,7 +123,7 @@ def test_lost_boards_that_return_become_learners():
     assert len(set(testbed.values().values())) == 1
 
 
-def test_lost_boards_give_up_what_they_wrote_meanwhile():
+def test_lost_nodes_give_up_what_they_wrote_meanwhile():
     """They went on as a cluster while they could not reach the others."""
     testbed = recovered()
     testbed.cut = {(a, b) for a in range(1, 6) for b in range(1, 6) if (a < 4) != (b < 4)}
@@ -139,10 +139,10 @@ def test_lost_boards_give_up_what_they_wrote_meanwhile():
     testbed.cut = set()
     testbed.run(5000)
     assert testbed.values() == {n: 7 for n in range(1, 6)}
-    assert [n for n in testbed.boards if testbed[n].raft.role == LEADER] == [4]
+    assert [n for n in testbed.nodes if testbed[n].raft.role == LEADER] == [4]
 
 
-def test_lost_boards_wait_until_the_new_generation_has_a_leader():
+def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
     testbed = recovered()
     testbed[4].off()
     testbed.boot(1, 2, 3)
@@ -170,8 +170,8 @@ def test_a_recording_of_a_later_generation_does_no_harm():
     leaders = set(testbed.leaders)
     for _ in range(3):
         for frame in said:
-            for board in testbed.boards.values():
-                board.radio.heard.append(frame)
+            for node in testbed.nodes.values():
+                node.radio.heard.append(frame)
             testbed.run(5)
     assert testbed.rejoined == [] and testbed.leaders == leaders
     testbed.write(8)

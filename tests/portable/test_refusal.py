@@ -1,4 +1,4 @@
-"""Rule 10: a board ignores what no correct member can have sent, and its log never grows beyond a
+"""Rule 10: a node ignores what no correct member can have sent, and its log never grows beyond a
 limit."""
 
 from raftnow.raft.database import set_command
@@ -19,7 +19,7 @@ from tests.portable.table import Table, led, told
 
 
 def written():
-    """Board 1 leads term 1; entries 1 (its first) and 2 are committed everywhere."""
+    """Node 1 leads term 1; entries 1 (its first) and 2 are committed everywhere."""
     table = led()
     table.write(1, set_command(0, 5))
     assert table[2].commit_index == 2
@@ -84,7 +84,7 @@ def test_a_term_far_ahead_ends_no_elections():
 
 
 def full(**settings):
-    """Board 2 hears a leader of term 2 that commits nothing, until it takes no more."""
+    """Node 2 hears a leader of term 2 that commits nothing, until it takes no more."""
     table = Table(3, Settings(**settings))
     raft = table[2]
     index = 0

@@ -25,7 +25,7 @@ def opened(chip):
 
 
 def begun():
-    """A chip, and the journal on it of a board that has an identity, and nothing else."""
+    """A chip, and the journal on it of a node that has an identity, and nothing else."""
     chip = flash()
     journal, _ = opened(chip)
     journal.identity(3, 2, 77)
@@ -250,7 +250,7 @@ class Stuck(MemoryFlash):
         self.image[self.at] |= 1
 
 
-def test_a_board_starts_again_after_a_write_to_a_worn_bit():
+def test_a_node_starts_again_after_a_write_to_a_worn_bit():
     flash()
     chip = Stuck(8, Rng(1), IMAGE)
     journal, _ = opened(chip)

@@ -229,7 +229,7 @@ def drive(table, begin, steps):
 
 
 def test_what_comes_after_a_snapshot_is_the_same_with_and_without_it():
-    """redisraft #568, and which session makes room: boards that were sent a snapshot
+    """redisraft #568, and which session makes room: nodes that were sent a snapshot
     must go on as those that applied every entry."""
     table = full()
     drive(table, 100, 200)
@@ -267,7 +267,7 @@ def test_a_damaged_image_is_refused_and_changes_nothing():
     assert table.snapshot() == image
 
 
-# On boards.
+# On nodes.
 
 
 def test_fenced_command_is_applied_only_while_the_metadata_matches():

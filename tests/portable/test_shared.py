@@ -1,4 +1,4 @@
-"""The numbers that all boards share: channel, program and others (raft.sessions)."""
+"""The numbers that all nodes share: channel, program and others (raft.sessions)."""
 
 from raftnow.raft.core import Busy
 from raftnow.raft.database import set_command
@@ -19,7 +19,7 @@ def share(table, leader, numbers):
     table.spread(leader)
 
 
-def test_all_boards_share_what_the_leader_says():
+def test_all_nodes_share_what_the_leader_says():
     table = led()
     share(table, 1, FIRST)
     assert shared(table) == [FIRST] * 3
@@ -49,7 +49,7 @@ def test_nobody_changes_numbers_that_are_about_to_change():
     assert shared(table) == [SECOND] * 3
 
 
-def test_a_board_that_catches_up_does_not_take_old_numbers_for_those_of_now():
+def test_a_node_that_catches_up_does_not_take_old_numbers_for_those_of_now():
     table = led()
     share(table, 1, FIRST)
     table.isolate(3)
@@ -64,7 +64,7 @@ def test_a_board_that_catches_up_does_not_take_old_numbers_for_those_of_now():
     assert shared(table) == [SECOND] * 3 and table[3].is_current()
 
 
-def test_a_board_that_starts_anew_does_not_go_back_to_what_its_snapshot_says():
+def test_a_node_that_starts_anew_does_not_go_back_to_what_its_snapshot_says():
     """The log behind it says more, which is not known to be committed yet."""
     table = led(settings=Settings(snapshot_entries=4, keep_entries=0))
     share(table, 1, FIRST)

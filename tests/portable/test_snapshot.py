@@ -1,4 +1,4 @@
-"""Snapshots (§7): they keep the log short, and bring boards up to date that are behind it."""
+"""Snapshots (§7): they keep the log short, and bring nodes up to date that are behind it."""
 
 from raftnow.raft.core import Busy
 from raftnow.raft.database import set_command
@@ -18,7 +18,7 @@ def small():
 
 
 def lagging(size=5, n=3, who=(3,), in_turn=False):
-    """Boards `who` have heard nothing for a long time."""
+    """Nodes `who` have heard nothing for a long time."""
     table = Table(n, small(), in_turn)
     for me in table.voters:
         holding([0] * size, table[me].machine)
@@ -58,21 +58,21 @@ def test_the_log_is_bounded_in_bytes_too():
 
 def test_who_was_off_catches_up_while_all_write_long_texts():
     """Their logs are full of entries that wait. A snapshot for every few applied ones would take
-    away what that board needs next, again and again."""
+    away what that node needs next, again and again."""
     testbed = Testbed()
     testbed.boot(1, 2, 3)
     testbed.run(1200)
     leader, late = testbed.leader(), testbed[testbed.other_than()]
     written = [0]
 
-    def write(board):
+    def write(node):
         written[0] += 1
         text = "%0123d" % written[0]
-        board.driver.replica.propose(set_command(written[0] % 20, text), lambda *_: write(board))
+        node.driver.replica.propose(set_command(written[0] % 20, text), lambda *_: write(node))
 
-    for board in testbed.on():
+    for node in testbed.on():
         for _ in range(8):
-            write(board)
+            write(node)
     testbed.run(200)
     late.off()
     testbed.run(100)
@@ -82,7 +82,7 @@ def test_who_was_off_catches_up_while_all_write_long_texts():
     assert leader.raft.commit_index - late.raft.commit_index < 8
 
 
-def test_the_snapshot_for_a_board_that_went_off_is_forgotten():
+def test_the_snapshot_for_a_node_that_went_off_is_forgotten():
     table = lagging(300)
     follower = table[1].followers[name(3)]
     table.tick(50, [1])
@@ -114,7 +114,7 @@ def test_more_entries_than_usual_from_one_snapshot_to_the_next():
     assert_equal(table)
 
 
-def test_three_boards_are_served_at_once():
+def test_three_nodes_are_served_at_once():
     table = lagging(300, 7, (5, 6, 7), in_turn=True)
     table.beat(1, 40, 30)
     assert_equal(table)
@@ -211,7 +211,7 @@ def test_a_damaged_image_is_wanted_again():
 
 def test_the_refusal_of_an_old_frame_is_no_gap_report():
     """A follower in the leader's new term refuses a late heartbeat of the old one with index 0. The
-    leader takes that for 'I have nothing', and sends a whole snapshot to a board that lacks
+    leader takes that for 'I have nothing', and sends a whole snapshot to a node that lacks
     nothing."""
     table = Table(3, Settings(snapshot_entries=4, keep_entries=0))
     table.elect(1)

@@ -1,4 +1,4 @@
-"""Boards within reach of each other: real drivers, but the test controls radio, flash and time."""
+"""Nodes within reach of each other: real drivers, but the test controls radio, flash and time."""
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
@@ -32,7 +32,7 @@ CLIENT = client_name(PC, 77, 1)
 
 
 class Radio:
-    """`heard`: frames that this board will receive; `send` is called with each that it says."""
+    """`heard`: frames that this node will receive; `send` is called with each that it says."""
 
     def __init__(self, send):
         self.heard = []
@@ -52,8 +52,8 @@ class Radio:
         return 1, 2, 3, 4, 5, 6, 7
 
 
-class Board:
-    """Flash, chip and power of one board; `number` is ours, `me` its id."""
+class DriverNode:
+    """Flash, chip and power of one node; `number` is ours, `me` its id."""
 
     def __init__(self, testbed, number, me, voters):
         self.testbed = testbed
@@ -130,15 +130,15 @@ class Board:
         return Journal(MemoryStore(self.store.image)).recover()
 
 
-# Settings for tests in which boards join: with the usual ones, that takes minutes.
+# Settings for tests in which nodes join: with the usual ones, that takes minutes.
 QUICK = {"gather_ms": 1000, "promote_ms": 500, "remove_ms": 5000, "snapshot_entries": 4}
 
 
 class Testbed:
-    """Boards 1..n that have never had power, and a PC.
+    """Nodes 1..n that have never had power, and a PC.
 
-    `frames`: (number, frame) of everything that was sent; `cut`: (from, to) pairs of boards that do
-    not hear each other; `drop(message, to)` returns True if board `to` is not to hear that;
+    `frames`: (number, frame) of everything that was sent; `cut`: (from, to) pairs of nodes that do
+    not hear each other; `drop(message, to)` returns True if node `to` is not to hear that;
     `done`: pauses and restarts that somebody ordered."""
 
     __test__ = False  # pytest takes each class whose name begins with Test for one of tests
@@ -148,7 +148,7 @@ class Testbed:
         self.step_ms = step_ms
         self.settings = settings
         self.voters = [[me, 1, 1000 + me] if chips else me for me in range(1, n + 1)]
-        self.boards = {me: Board(self, me, me, self.voters) for me in range(1, n + 1)}
+        self.nodes = {me: DriverNode(self, me, me, self.voters) for me in range(1, n + 1)}
         self.routers = {}  # {number: memory_broker.Router} of nodes that may be gateways
         self.cut = set()
         self.drop = None
@@ -157,22 +157,22 @@ class Testbed:
         self.pc = Codec(cluster_hash("demo"), KeyRing(KEY), PC, 77, 1)
 
     def __getitem__(self, number):
-        return self.boards[number]
+        return self.nodes[number]
 
     def on(self):
-        """The boards that have power."""
-        return [board for board in self.boards.values() if board.driver]
+        """The nodes that have power."""
+        return [node for node in self.nodes.values() if node.driver]
 
     def said(self, number, frame):
         self.frames.append((number, frame))
-        for board in self.on():
-            to = board.number
+        for node in self.on():
+            to = node.number
             if to != number and self.reaches(number, to):
                 if self.drop is None or not self.drop(self.read(frame), to):
-                    board.radio.heard.append(frame)
+                    node.radio.heard.append(frame)
 
     def reaches(self, number, to):
-        """True if board `to` hears board `number`."""
+        """True if node `to` hears node `number`."""
         return (number, to) not in self.cut
 
     def read(self, frame):
@@ -184,47 +184,47 @@ class Testbed:
     def run(self, ms):
         for _ in range(ms // self.step_ms):
             self.now_ms += self.step_ms
-            for board in self.on():
-                board.driver.step()
-                if board.driver.gateway is not None:
-                    board.driver.gateway.turn(self.now_ms - 1)  # as its loop has read it
+            for node in self.on():
+                node.driver.step()
+                if node.driver.gateway is not None:
+                    node.driver.gateway.turn(self.now_ms - 1)  # as its loop has read it
 
     def boot(self, *numbers):
         for number in numbers:
-            self.boards[number].boot()
+            self.nodes[number].boot()
 
     def join(self, number, me):
-        """Switch on a new board, which has no first configuration."""
-        self.boards[number] = Board(self, number, me, [])
+        """Switch on a new node, which has no first configuration."""
+        self.nodes[number] = DriverNode(self, number, me, [])
         self.boot(number)
 
     def clone(self, of, number):
-        """Copy the flash of board `of` to another chip, and switch that on."""
-        board = Board(self, number, of, self.voters)
-        board.store = MemoryStore(self.boards[of].store.image)
-        self.boards[number] = board
+        """Copy the flash of node `of` to another chip, and switch that on."""
+        node = DriverNode(self, number, of, self.voters)
+        node.store = MemoryStore(self.nodes[of].store.image)
+        self.nodes[number] = node
         self.boot(number)
 
     def lose_flash(self, number, ms=400):
-        """Erase the flash of board `number`, leave it off for a while, then run it for `ms`."""
+        """Erase the flash of node `number`, leave it off for a while, then run it for `ms`."""
         self[number].wipe()
         self.run(400)
         self.boot(number)
         self.run(ms)
 
     def leader(self):
-        """The Board that leads the latest term, or None."""
-        found = [board for board in self.on() if board.raft.role == LEADER]
-        return max(found, key=lambda board: board.raft.term) if found else None
+        """The DriverNode that leads the latest term, or None."""
+        found = [node for node in self.on() if node.raft.role == LEADER]
+        return max(found, key=lambda node: node.raft.term) if found else None
 
     def members(self):
         """The leader's configuration: {id: (incarnation, role)}."""
         return {m[0]: (m[1], m[2]) for m in self.leader().raft.configuration.members}
 
     def other_than(self, *numbers):
-        """A board that does not lead and is none of `numbers`."""
+        """A node that does not lead and is none of `numbers`."""
         leader = self.leader().number
-        return [n for n in self.boards if n != leader and n not in numbers][0]
+        return [n for n in self.nodes if n != leader and n not in numbers][0]
 
     def at_leader(self, function, *arguments):
         """Call `function`(the leader's core, ...), and give it the time to tell the others."""
@@ -241,7 +241,7 @@ class Testbed:
         assert answers == [COMMITTED], answers
 
     def recorded(self, kind, number=None):
-        """The frames of that kind (by board `number`)."""
+        """The frames of that kind (by node `number`)."""
         return [f for n, f in self.frames if f[1] == kind and number in (None, n)]
 
     def of(self, kind, number=None):
@@ -253,15 +253,15 @@ class Testbed:
         return {f[1] for n, f in self.frames if number in (None, n)}
 
     def made(self, type, src, incarnation=1, **fields):
-        """The frame of a board that is not there."""
+        """The frame of a node that is not there."""
         return self.sealed(Codec(self.pc.cluster, KeyRing(KEY), src, incarnation, 9), type, fields)
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
-        """A HELLO of a board that does not exist, which has just heard the boards `answers`."""
+        """A HELLO of a node that does not exist, which has just heard the nodes `answers`."""
         data = b""
         for number in answers:
-            board = self.boards[number]
-            heard = told(HELLO, board.config.id, epoch=board.driver.codec.epoch, seq=self.now_ms)
+            node = self.nodes[number]
+            heard = told(HELLO, node.config.id, epoch=node.driver.codec.epoch, seq=self.now_ms)
             data += echo(heard, False)
         said = {"dst": dst, "state": state, "chip": chip, "data": data}
         return self.made(HELLO, src, incarnation, **said)
@@ -272,7 +272,7 @@ class Testbed:
         return bytes(buf[: codec.encode(told(type, codec.src, **fields), buf)])
 
     def hears(self, number, *frames, ms=20):
-        """Board `number` receives these, one after the other."""
+        """Node `number` receives these, one after the other."""
         for frame in frames:
             self[number].radio.heard.append(frame)
             self.run(ms)
@@ -280,7 +280,7 @@ class Testbed:
     # The PC.
 
     def pc_says(self, type, dst, request=0, data=b"", kind=SESSION_COMMAND, **fields):
-        """Board `dst` will hear it; returns the frame."""
+        """Node `dst` will hear it; returns the frame."""
         asked = {"dst": dst, "request": request, "data": data, "kind": kind}
         frame = self.sealed(self.pc, type, asked | fields)
         self[dst].radio.heard.append(frame)
@@ -297,14 +297,14 @@ class Testbed:
         return found
 
     def introduce(self, dst, *asked):
-        """Board `dst` asks the PC, which answers: it is known from now on."""
+        """Node `dst` asks the PC, which answers: it is known from now on."""
         self.pc_says(*asked or (POLL, dst))
         self.run(60)
         self.pc_says(HELLO, dst, 0, echo(self.pc_hears(HELLO)[0], False))
         self.run(5)
 
     def open_session(self, dst):
-        """The PC opens a session through board `dst`; returns its id."""
+        """The PC opens a session through node `dst`; returns its id."""
         opening = FORWARD, dst, 1, CLIENT, OPEN_SESSION
         self.introduce(dst, *opening)
         self.pc_says(*opening)
@@ -315,7 +315,7 @@ class Testbed:
 
 
 def running(**settings):
-    """Three boards that have a leader, seen to the millisecond."""
+    """Three nodes that have a leader, seen to the millisecond."""
     testbed = Testbed(step_ms=1, **settings)
     testbed.boot(1, 2, 3)
     testbed.run(800)
@@ -323,10 +323,10 @@ def running(**settings):
 
 
 def begun(n=3, chips=True):
-    """A cluster of `n` boards that were switched on together, with a leader and one write."""
+    """A cluster of `n` nodes that were switched on together, with a leader and one write."""
     testbed = Testbed(n, chips, **QUICK)
     testbed.boot(*range(1, n + 1))
     testbed.run(1500)
     testbed.write(7)
-    assert all(b.state == JOINED for b in testbed.boards.values())
+    assert all(b.state == JOINED for b in testbed.nodes.values())
     return testbed

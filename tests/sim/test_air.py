@@ -65,7 +65,7 @@ def test_airtime_by_the_formulas_of_the_standard(length, rate, us):
     assert airtime_us(length, rate) == us
 
 
-def test_boards_know_how_long_their_frames_take():
+def test_nodes_know_how_long_their_frames_take():
     for rate, mbits in MBITS.items():
         for length in (40, 60, 250):
             exact_us = airtime_us(length, mbits)
@@ -179,7 +179,7 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
 # Distance.
 
 
-def test_two_boards_that_do_not_hear_each_other_collide_at_a_third():
+def test_two_nodes_that_do_not_hear_each_other_collide_at_a_third():
     air = stations("radio", places=HIDDEN)
     air.submit(0, A, 250)
     air.submit(900, B, 250)  # long after A has begun
@@ -241,7 +241,7 @@ def test_a_cut_affects_one_direction_and_only_later_frames(air):
     assert heard_by(air, A, 30_000) == [B, C]
 
 
-def test_a_board_can_be_in_two_groups_of_a_partition(air):
+def test_a_node_can_be_in_two_groups_of_a_partition(air):
     air.partition([[A, B], [B, C]])
     assert heard_by(air, A) == [B]
     assert heard_by(air, B, 10_000) == [A, C]
@@ -327,14 +327,14 @@ def test_waiting_frames_follow_their_station_to_another_channel(air):
 
 
 @pytest.mark.parametrize("rate", MBITS)
-def test_boards_elect_a_leader_with_a_realistic_radio(rate):
-    world = World(seed=3, boards=5, settings={"rate": rate})
+def test_nodes_elect_a_leader_with_a_realistic_radio(rate):
+    world = World(seed=3, nodes=5, settings={"rate": rate})
     world.air.use("radio")
-    for me, board in world.boards.items():
-        world.air.place(board.mac, (20 * me, 0))
+    for me, node in world.nodes.items():
+        world.air.place(node.mac, (20 * me, 0))
     assert world.run_until_true(world.leader, 5000)
     asked = [world.propose(world.leader(), set_command(0, 1))]
     world.run(2000)
     assert asked[0].code == COMMITTED and world.checks.all_equal()
-    rssi = [board.rssi for board in world.boards.values()]
+    rssi = [node.rssi for node in world.nodes.values()]
     assert len(set(rssi)) > 1 and all(-100 < level < 0 for level in rssi)

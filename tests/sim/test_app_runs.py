@@ -11,7 +11,7 @@ from rigs.app_runs import EVERY, FIRST_SEED, PLANS, TIMERS
 NEVER_MS = 1 << 29
 
 
-def run_without_expiries(seed: int, boards: int, seconds: float) -> dict:
+def run_without_expiries(seed: int, nodes: int, seconds: float) -> dict:
     return {"ok": True, "expired": ["reached"], **dict.fromkeys(campaign._SUMS, 1)}
 
 
@@ -44,4 +44,4 @@ def test_a_gateway_that_never_tries_again_is_noticed_and_the_run_replays(monkeyp
     monkeypatch.setattr(gateway, "_AGAIN_MS", NEVER_MS)
     first = app_runs.run(FIRST_SEED)
     assert "a change from the broker" in first["violation"]["facts"]
-    assert app_runs.run(FIRST_SEED, first["boards"])["hash"] == first["hash"]
+    assert app_runs.run(FIRST_SEED, first["nodes"])["hash"] == first["hash"]

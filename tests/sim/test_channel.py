@@ -1,4 +1,4 @@
-"""Simulated boards change their channel on an order, or follow a router; nobody else can move
+"""Simulated nodes change their channel on an order, or follow a router; nobody else can move
 them."""
 
 import os
@@ -18,7 +18,7 @@ KEY = bytes.fromhex(KEY_HEX)
 
 class Caller:
     """A collector with its Finder. Its router has put it on `channel`; or it `is_free` to use the
-    channel of the boards. `key`: of the cluster."""
+    channel of the nodes. `key`: of the cluster."""
 
     def __init__(self, world, channel, key=KEY, is_free=False):
         self.world = world
@@ -41,7 +41,7 @@ class Caller:
         self.world.air.station(OUTSIDER, channel)
 
     def hear(self, frame):
-        if self.on and self.world.boards[frame[4]].channel == self.channel:
+        if self.on and self.world.nodes[frame[4]].channel == self.channel:
             self.finder.heard(frame, len(frame), self.now_ms())
 
     def tick(self, _):
@@ -54,7 +54,7 @@ class Caller:
 
 
 def channels(world):
-    return {board.channel for board in world.alive()}
+    return {node.channel for node in world.alive()}
 
 
 def led(seed, **settings):
@@ -65,7 +65,7 @@ def led(seed, **settings):
 
 
 def all_on(world, channel, limit_ms):
-    """Wait until all boards are on `channel`, with a leader; returns how many ms it took."""
+    """Wait until all nodes are on `channel`, with a leader; returns how many ms it took."""
     begin_ms = world.now_ms
     homes = lambda: {b.driver.channels.home for b in world.alive()}  # noqa: E731
     assert world.run_until_true(lambda: homes() == {channel}, limit_ms), homes()
@@ -74,7 +74,7 @@ def all_on(world, channel, limit_ms):
 
 
 def move(world, channel):
-    leader = world.boards[world.leader()]
+    leader = world.nodes[world.leader()]
     world.touch(leader.id, lambda raft: leader.driver.channels.order(channel))
 
 
@@ -83,49 +83,49 @@ def write(world):
     assert world.run_until_true(lambda: asked.code is not None, 4000) and asked.code == COMMITTED
 
 
-def test_an_order_moves_all_boards_and_the_leader_stays():
+def test_an_order_moves_all_nodes_and_the_leader_stays():
     for seed in range(5):
         world = led(seed)
-        term = world.boards[world.leader()].raft.term
+        term = world.nodes[world.leader()].raft.term
         move(world, 6)
         assert all_on(world, 6, 1000) < 700
         world.run(1000)
-        assert world.boards[world.leader()].raft.term == term, "nobody stood for election"
+        assert world.nodes[world.leader()].raft.term == term, "nobody stood for election"
         write(world)
 
 
-def test_a_board_that_was_off_finds_the_others():
+def test_a_node_that_was_off_finds_the_others():
     for seed in range(5):
         world = led(seed)
         world.crash(3)
         move(world, 11)
         world.run(3000)
         world.restart(3)
-        assert world.boards[3].channel == 1
+        assert world.nodes[3].channel == 1
         assert all_on(world, 11, 8000) < 8000
         write(world)
 
 
-def test_after_a_power_cut_boards_start_on_the_same_channel():
+def test_after_a_power_cut_nodes_start_on_the_same_channel():
     world = led(1)
     move(world, 6)
     all_on(world, 6, 1000)
-    for me in world.boards:
+    for me in world.nodes:
         world.crash(me)
-    for me in world.boards:
+    for me in world.nodes:
         world.restart(me)
     assert channels(world) == {6}
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
 
 
-def test_boards_on_different_channels_find_each_other():
-    """Two boards know the new channel, two do not, and one is off."""
+def test_nodes_on_different_channels_find_each_other():
+    """Two nodes know the new channel, two do not, and one is off."""
     world = led(2)
     leader = world.leader()
-    near, *far = [me for me in world.boards if me != leader]
-    # The entry comes to three boards, the news that it is committed to two.
+    near, *far = [me for me in world.nodes if me != leader]
+    # The entry comes to three nodes, the news that it is committed to two.
     move(world, 6)
-    assert world.run_until_true(lambda: world.boards[leader].driver.channels._next, 1000)
+    assert world.run_until_true(lambda: world.nodes[leader].driver.channels._next, 1000)
     world.partition([[leader, near], far])
     world.crash(far[0])
     world.run(6000)
@@ -137,7 +137,7 @@ def test_boards_on_different_channels_find_each_other():
 
 
 @pytest.mark.slow
-def test_a_router_moves_the_collector_and_the_boards_follow():
+def test_a_router_moves_the_collector_and_the_nodes_follow():
     times = []
     for seed in range(10):
         world = led(seed)
@@ -151,7 +151,7 @@ def test_a_router_moves_the_collector_and_the_boards_follow():
 
 
 def test_frames_on_other_channels_do_not_count_as_lost():
-    """A board often looks for a collector that is gone. `status` and `raftnow radio` must not
+    """A node often looks for a collector that is gone. `status` and `raftnow radio` must not
     report these frames as lost."""
     world = led(1)
     collector = Caller(world, 1)
@@ -162,18 +162,18 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     codec = Codec(cluster_hash(CLUSTER), KeyRing(KEY), 0xE0, 1)
 
     def hear(frame):
-        if world.boards[frame[4]].channel == 1:
+        if world.nodes[frame[4]].channel == 1:
             assert codec.decode(frame, len(frame), message) is None
             table.note(message, -50)
 
     world.hear_all(hear)
     world.run(10_000)
     heard = decode(table.encode())
-    # A last ack may be on its way when a board leaves.
+    # A last ack may be on its way when a node leaves.
     assert len(heard) == 5 and max(missed for _, _, missed in heard.values()) <= 1, heard
 
 
-def test_a_collector_stays_on_the_channel_on_which_boards_answer():
+def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
     """The collector may hear a neighbour's cluster with the same name, or frames of the next
     channel."""
     world = led(4)
@@ -208,12 +208,12 @@ def test_only_a_holder_of_the_key_can_move_a_cluster():
         for _ in range(1000):
             stranger.send(heard[world.events % len(heard)])
             world.run(20)
-    assert {board.driver.channels.home for board in world.alive()} == {3}
+    assert {node.driver.channels.home for node in world.alive()} == {3}
     assert len(heard) > 20 and world.leader()
 
 
-def test_a_board_that_looks_for_its_cluster_gets_an_answer_at_once():
-    """A board that looks for its cluster listens for 40 ms on each channel."""
+def test_a_node_that_looks_for_its_cluster_gets_an_answer_at_once():
+    """A node that looks for its cluster listens for 40 ms on each channel."""
     world = led(1)
     seeks, answers = [], []
     world.hear_all(lambda frame: frame[1] == DISCOVER and seeks.append(frame))
@@ -234,12 +234,12 @@ def test_a_visit_is_longer_once_for_an_answer_that_takes_long():
     world = led(1)
     for me in (2, 3, 4, 5):
         world.crash(me)
-    board = world.boards[1]
-    channels = board.driver.channels
-    assert world.run_until_true(lambda: board.channel != channels.home, 10_000)
-    place, since_ms = board.channel, world.now_ms
-    while board.channel == place:
-        channels.stay(board.driver.replica.now_ms())
+    node = world.nodes[1]
+    channels = node.driver.channels
+    assert world.run_until_true(lambda: node.channel != channels.home, 10_000)
+    place, since_ms = node.channel, world.now_ms
+    while node.channel == place:
+        channels.stay(node.driver.replica.now_ms())
         world.run(5)
     assert 90 <= world.now_ms - since_ms <= 160
 

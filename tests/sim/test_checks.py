@@ -44,26 +44,26 @@ from raftnow.tools.sim.world import World
 from tests.sim.test_sim import led, printed, write
 
 
-def swarm(boards, seeds=range(1, 60), settings=None):
+def swarm(nodes, seeds=range(1, 60), settings=None):
     for seed in seeds:
-        world = World(seed, boards, settings=settings)
+        world = World(seed, nodes, settings=settings)
         Faults(world, 20)
         world.run_until(20_000)
         settle(world)
 
 
-def caught_in_a_swarm(name, play, boards):
+def caught_in_a_swarm(name, play, nodes):
     """Some run must break this property; in other runs, another one may break first."""
     seen = set()
     for seed in range(1, 100):
         try:
-            play(boards, seeds=[seed])
+            play(nodes, seeds=[seed])
         except Violation as violation:
             seen.add(violation.property)
             if violation.property == name:
                 return
         except AssertionError as failed:  # the core's own, when it is beyond what can be
-            seen.add(str(failed) or "no board fails")
+            seen.add(str(failed) or "no node fails")
     raise AssertionError("only %s" % seen)
 
 
@@ -172,11 +172,11 @@ def read_at_a_deposed_leader():
     assert world.run_until_true(lambda: world.leader() and world.checks.committed, 10_000)
     world.run(200)
     old = world.leader()
-    world.partition([[old], [me for me in world.boards if me != old]])
+    world.partition([[old], [me for me in world.nodes if me != old]])
     assert world.run_until_true(lambda: world.leader() != old, 10_000)
     asked = world.propose(world.leader(), set_command(0, 1))
     assert world.run_until_true(lambda: asked.code is not None, 1000)
-    assert asked.code == COMMITTED and world.boards[old].raft.role == LEADER
+    assert asked.code == COMMITTED and world.nodes[old].raft.role == LEADER
     world.read(old)
     world.run(1000)
     return world
@@ -194,7 +194,7 @@ def isolated_leader(seed, drift_ppm):
     """A leader is cut off and is read by its lease, while the others elect a new one and write."""
     world = led(seed, 3, drift_ppm=drift_ppm)
     leader = world.leader()
-    others = [me for me in world.boards if me != leader]
+    others = [me for me in world.nodes if me != leader]
     for value in range(4):  # these ask for acks: the lease is new
         write(world, leader, 1, value)
     world.partition([[leader], others])
@@ -222,7 +222,7 @@ def test_caught_clocks_beyond_the_bound():
 
 
 def test_caught_only_by_checking_the_answers_to_clients(monkeypatch):
-    """The answers to clients show the same error, without a look into the boards."""
+    """The answers to clients show the same error, without a look into the nodes."""
     monkeypatch.setattr(Checks, "read_ends", lambda *_: None)
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
@@ -292,13 +292,13 @@ def test_caught_applying_something_else(monkeypatch):
     entry = Log.entry
     apply_committed = Raft.apply
 
-    def on_board_2(raft, applied):
+    def on_node_2(raft, applied):
         if raft.me == 2:
             raft.log.entry = lambda index: (1, 1, set_command(0, entry(raft.log, index)[0]))
         apply_committed(raft, applied)
         raft.log.__dict__.pop("entry", None)
 
-    monkeypatch.setattr(Raft, "apply", on_board_2)
+    monkeypatch.setattr(Raft, "apply", on_node_2)
     caught("state machine safety", swarm, 3)
 
 
@@ -346,7 +346,7 @@ def test_caught_an_assertion(monkeypatch):
         assert raft.role == LEADER, "only leaders hear"
 
     handle(monkeypatch, APPEND, on_append)
-    assert "only leaders hear" in caught("no board fails", swarm, 3).facts
+    assert "only leaders hear" in caught("no node fails", swarm, 3).facts
 
 
 def never(raft):
@@ -404,7 +404,7 @@ def test_caught_a_program_that_only_a_leader_without_a_majority_wanted(monkeypat
     def play():
         world = led(5)
         leader = world.leader()
-        world.partition([[leader], [me for me in world.boards if me != leader]])
+        world.partition([[leader], [me for me in world.nodes if me != leader]])
         world.program(1)
         world.run(1500)
         world.heal()

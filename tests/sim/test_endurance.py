@@ -78,6 +78,6 @@ def test_a_follower_that_the_leader_cannot_hear_keeps_following():
     world = World(1, 3)
     settle(world)
     leader = world.leader()
-    follower = world.boards[leader % 3 + 1]
+    follower = world.nodes[leader % 3 + 1]
     world.cut(follower.id, leader)
     assert not world.run_until_true(lambda: follower.raft.leader != leader, 1000 * LONG_S)

@@ -111,7 +111,7 @@ def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
         return message.heard_seq > raft.first_seq and message.index > follower.match_index
 
     monkeypatch.setattr(replication, "_refuses_still", refuses_still)
-    caught("progress: leader 1 does not bring board", {"timeout": 1})
+    caught("progress: leader 1 does not bring node", {"timeout": 1})
 
 
 def logs():
@@ -137,15 +137,15 @@ def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
     leader, follower = explored.cores[1], explored.cores[2]
     for one, other in product(logs(), repeat=2):
         if match(one, other):
-            boards = []
+            nodes = []
             for raft, term, log in ((leader, 3, one), (follower, 3, other)):
                 durable = term, NOBODY, log
                 model.unpack(raft, model._BLANK, durable)
                 if raft is leader:
                     raft.become_candidate()
                     raft.become_leader()
-                boards.append((model.pack(raft), (raft.term, NOBODY, tuple(raft.log._entries))))
-            explored.check_progress((tuple(boards),))
+                nodes.append((model.pack(raft), (raft.term, NOBODY, tuple(raft.log._entries))))
+            explored.check_progress((tuple(nodes),))
 
 
 def test_what_the_command_line_prints():

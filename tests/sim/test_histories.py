@@ -38,8 +38,8 @@ def test_the_history_has_all_requests_and_answers():
     world.read(3, STALE)
     leader = world.leader()
     world.crash(leader)
-    others = [me for me in world.boards if me != leader]
-    world.partition([[me] for me in world.boards])
+    others = [me for me in world.nodes if me != leader]
+    world.partition([[me] for me in world.nodes])
     world.propose(others[0], set_command(0, 7))
     told = str(history_of(world)).splitlines()
     assert [" ".join(line.split()[2:]) for line in told] == [

@@ -1,4 +1,4 @@
-"""Programs on simulated boards: they arrive in pieces, as source, and all boards run the same
+"""Programs on simulated nodes: they arrive in pieces, as source, and all nodes run the same
 one."""
 
 import pytest
@@ -20,39 +20,39 @@ def led(seed):
 
 
 def running(world):
-    return {board.driver.programs.runs for board in world.alive()}
+    return {node.driver.programs.runs for node in world.alive()}
 
 
-def test_a_board_has_the_sources_of_its_program(tmp_path):
-    """Also a board that was off when the program came, and after a power cut."""
+def test_a_node_has_the_sources_of_its_program(tmp_path):
+    """Also a node that was off when the program came, and after a power cut."""
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
     made = program.load(tmp_path, is_source=True)
     world = led(1)
-    assert world.boards[1].modules() == {}
-    late = next(me for me in world.boards if me != world.leader())
+    assert world.nodes[1].modules() == {}
+    late = next(me for me in world.nodes if me != world.leader())
     world.crash(late)
     world.push(made.image)
     world.run(1000)
     world.restart(late)
     assert world.run_until_true(lambda: running(world) == {made.number}, 20_000)
-    for me in world.boards:
+    for me in world.nodes:
         world.crash(me)
         world.restart(me)
-    for board in world.boards.values():
-        assert list(board.modules()) == ["house", "rooms"]
-        assert board.modules() == {"house": MAIN.encode(), "rooms": ROOMS.encode()}
+    for node in world.nodes.values():
+        assert list(node.modules()) == ["house", "rooms"]
+        assert node.modules() == {"house": MAIN.encode(), "rooms": ROOMS.encode()}
 
 
 def test_a_leader_does_not_order_a_program_that_it_does_not_have():
-    """Else all boards would wait for pieces that perhaps no board has."""
+    """Else all nodes would wait for pieces that perhaps no node has."""
     world = led(2)
-    programs = world.boards[world.leader()].driver.programs
+    programs = world.nodes[world.leader()].driver.programs
     with pytest.raises(Busy):
         programs.order(ORDER_RUN, 7)
 
 
-def test_a_program_that_fails_on_most_boards_is_replaced_by_the_previous_one():
+def test_a_program_that_fails_on_most_nodes_is_replaced_by_the_previous_one():
     world = led(3)
     world.program(1)
     world.run(1000)
@@ -61,8 +61,8 @@ def test_a_program_that_fails_on_most_boards_is_replaced_by_the_previous_one():
     world.run(1000)
     assert len(running(world)) == 1 and running(world) != good
     for me in (1, 2, 3):
-        world.boards[me].driver.programs.failed("app.py line 1: NameError: x")
-        world.boards[me].driver.programs.give_up()
+        world.nodes[me].driver.programs.failed("app.py line 1: NameError: x")
+        world.nodes[me].driver.programs.give_up()
     assert world.run_until_true(lambda: running(world) == good, 5000)
 
 
@@ -71,7 +71,7 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     assert world.run_until_true(world.leader, 5000)
     world.program(1)
     world.run(2000)
-    programs = world.boards[world.leader()].driver.programs
+    programs = world.nodes[world.leader()].driver.programs
     number = programs.runs
     for incarnation in range(2, 100):
         programs.note_failure(incarnation << 8 | 2, number)

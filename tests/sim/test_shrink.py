@@ -13,10 +13,10 @@ from raftnow.tools.sim import campaign
 from raftnow.tools.sim.scenario import Scenario, ScenarioError
 from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
 from rigs import __main__ as rigs
-from rigs.shrink import NotShrunk, boards_line, shrink
+from rigs.shrink import NotShrunk, nodes_line, shrink
 from tests.marks import slow_except
 
-BOARDS, SECONDS = 3, 5
+NODES, SECONDS = 3, 5
 LIMIT_S = 60  # with the fixture below: attempts
 
 
@@ -28,14 +28,14 @@ def each_attempt_takes_a_second(monkeypatch):
 
 @pytest.fixture
 def votes_for_any_log(monkeypatch):
-    """A bug: boards vote for any log (§5.4.1)."""
+    """A bug: nodes vote for any log (§5.4.1)."""
     monkeypatch.setattr(Log, "is_up_to_date", lambda log, index, term: True)
 
 
 def first_broken():
     """(seed, property) of the first short run that shows the bug."""
     for seed in range(5, 60):
-        result = campaign.run(seed, BOARDS, SECONDS)
+        result = campaign.run(seed, NODES, SECONDS)
         if not result["ok"] and result["operations"] < 60:
             return seed, result["violation"]["property"]
     raise AssertionError("no run shows the bug")
@@ -58,7 +58,7 @@ def test_a_failing_seed_becomes_a_short_scenario_that_breaks_the_same(
 ):
     told = []
     seed, broken = first_broken()
-    text = shrink(seed, BOARDS, SECONDS, LIMIT_S, told.append)
+    text = shrink(seed, NODES, SECONDS, LIMIT_S, told.append)
     before, after = [int(line.split()[0]) for line in (told[0], told[-1])]
     assert after < before / 2
     with pytest.raises(ScenarioError, match="broken: " + broken):
@@ -68,20 +68,20 @@ def test_a_failing_seed_becomes_a_short_scenario_that_breaks_the_same(
 
 
 @pytest.mark.slow
-def test_a_board_that_fails_is_shrunk_too(monkeypatch):
+def test_a_node_that_fails_is_shrunk_too(monkeypatch):
     def fails(raft, target):
         raise ZeroDivisionError("planted")
 
     monkeypatch.setattr(Raft, "transfer", fails)
-    text = shrink(first_broken()[0], BOARDS, SECONDS, LIMIT_S)
-    assert "no board fails" in text and "planted" in text
+    text = shrink(first_broken()[0], NODES, SECONDS, LIMIT_S)
+    assert "no node fails" in text and "planted" in text
     assert len(text.splitlines()) < 30
 
 
 def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     path = tmp_path / "scenario.txt"
     seed, _ = first_broken()
-    options = ("--boards", BOARDS, "--seconds", SECONDS, "--limit", 1)
+    options = ("--nodes", NODES, "--seconds", SECONDS, "--limit", 1)
     done = raftnow("shrink", seed, *options)
     assert done.exit_code == 0, done.output
     path.write_text(done.stdout)
@@ -91,8 +91,8 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
 
 def test_a_run_that_breaks_nothing_is_not_shrunk():
     with pytest.raises(NotShrunk, match="seed 1 breaks nothing"):
-        shrink(1, BOARDS, 2)
-    refused = raftnow("shrink", 1, "--boards", BOARDS, "--seconds", 2)
+        shrink(1, NODES, 2)
+    refused = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
     assert refused.exit_code == 1 and "breaks nothing" in refused.stderr
 
 
@@ -110,7 +110,7 @@ def test_a_transcript_can_be_played_as_a_scenario(seed):
     world, faults = campaign.prepare(seed, seconds=3, transcript=actions)
     world.run_until(3000)
     runner = ScenarioRunner()
-    run_line(runner, boards_line({"seed": seed, **campaign.drawn(seed)}))
+    run_line(runner, nodes_line({"seed": seed, **campaign.drawn(seed)}))
     again = runner.world.transcript = []
     for at_us, line in actions:
         runner.world.run_until(at_us / 1000)

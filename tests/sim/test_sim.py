@@ -18,17 +18,17 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim import board as board_module
 from raftnow.tools.sim import campaign
+from raftnow.tools.sim import node as node_module
 from raftnow.tools.sim.campaign import fuzz, run
 from raftnow.tools.sim.world import World
 from rigs import __main__ as rigs
 from rigs.bench.cluster import BenchCluster
 
 
-def led(seed=1, boards=5, **options):
+def led(seed=1, nodes=5, **options):
     """A world with a leader and equal logs."""
-    world = World(seed, boards, **options)
+    world = World(seed, nodes, **options)
     assert world.run_until_true(lambda: world.leader() and world.checks.all_equal(), 5000)
     return world
 
@@ -61,16 +61,16 @@ def test_a_seed_gives_the_same_run_in_any_process():
     assert len(hashes) == 1
 
 
-# What must hold, over a slice of seeds; `make fuzz` runs more, with more boards.
+# What must hold, over a slice of seeds; `make fuzz` runs more, with more nodes.
 
 
-@pytest.mark.parametrize("boards,runs", [(1, 10), (2, 10), (3, 10)])
+@pytest.mark.parametrize("nodes,runs", [(1, 10), (2, 10), (3, 10)])
 @pytest.mark.slow
-def test_no_violation(boards, runs):
-    result = fuzz(runs, boards, 15, first_seed=100)
+def test_no_violation(nodes, runs):
+    result = fuzz(runs, nodes, 15, first_seed=100)
     assert result["ok"], result
     assert result["runs"] == runs and result["committed"] > runs
-    assert boards == 1 or result["elections"] > runs
+    assert nodes == 1 or result["elections"] > runs
 
 
 def printed(code, *words):
@@ -81,16 +81,16 @@ def printed(code, *words):
 
 
 def test_what_the_command_line_prints_of_a_run():
-    keys = "ok seed boards virtual_seconds seconds events"
+    keys = "ok seed nodes virtual_seconds seconds events"
     told = printed(0, "sim", "--seed", "3", "--seconds", "5")
     assert set((keys + " elections crashes committed hash").split()) <= set(told)
-    assert told["hash"] == run(3, 0, 5)["hash"] and told["boards"] == 3
+    assert told["hash"] == run(3, 0, 5)["hash"] and told["nodes"] == 3
 
 
 def test_what_the_command_line_prints_of_many_runs():
     fuzzed = printed(0, "fuzz", "--runs", "3", "--seconds", "2", "--seed", "1")
     runs = [run(seed, 0, 2) for seed in (1, 2, 3)]
-    assert sorted(r["boards"] for r in runs) == [3, 5, 7]
+    assert sorted(r["nodes"] for r in runs) == [3, 5, 7]
     assert (fuzzed["ok"], fuzzed["runs"]) == (True, 3)
     assert fuzzed["events"] == sum(r["events"] for r in runs)
     assert fuzzed["virtual_seconds"] >= 6 and fuzzed["seconds"] > 0
@@ -105,7 +105,7 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
 
 @pytest.mark.slow
 def test_the_end_of_a_run_waits_until_all_logs_are_equal():
-    """Here, an entry had not reached all boards when the logs were compared."""
+    """Here, an entry had not reached all nodes when the logs were compared."""
     assert run(930000512, 7, 30)["ok"]
 
 
@@ -116,8 +116,8 @@ def test_a_leader_may_send_a_heartbeat_for_each_read():
 
 
 @pytest.mark.slow
-def test_a_board_may_answer_each_frame_of_its_leader():
-    """Here, one board waits for its snapshot while the leader repairs the logs of five others."""
+def test_a_node_may_answer_each_frame_of_its_leader():
+    """Here, one node waits for its snapshot while the leader repairs the logs of five others."""
     assert run(980002394, 7, 30)["ok"]
 
 
@@ -126,30 +126,30 @@ def test_a_board_may_answer_each_frame_of_its_leader():
 
 @pytest.mark.parametrize("seed", range(1, 21))
 def test_after_a_power_cycle_a_leader_within_two_election_timeouts(seed):
-    """Counted from the start of the board that completes a majority. Boards first wait for the time
+    """Counted from the start of the node that completes a majority. Nodes first wait for the time
     of their longest promise (rule 4)."""
     world = led(seed)
-    for me in world.boards:
+    for me in world.nodes:
         world.crash(me)
     world.run(100)
-    order = list(world.boards)
+    order = list(world.nodes)
     world.random.shuffle(order)
     for me in order[:3]:
         world.run(world.random.randrange(1000))
         world.restart(me)
-    settings = world.boards[1].config.settings
+    settings = world.nodes[1].config.settings
     assert world.run_until_true(world.leader, 2 * settings.election_max_ms)
 
 
 def test_a_full_receive_buffer_drops_the_newest():
     world = led()
-    board = world.boards[1]
+    node = world.nodes[1]
     for number in range(100):
-        board.hear(bytes([number]) * 250, -50)
-    assert board.rxbuf_drops == 100 - board_module.RXBUF_BYTES // 263
+        node.hear(bytes([number]) * 250, -50)
+    assert node.rxbuf_drops == 100 - node_module.RXBUF_BYTES // 263
     radio = (ROOT / "firmware" / "radio" / "espnow.py").read_text()
-    assert "\nRXBUF_BYTES = const(%d)" % board_module.RXBUF_BYTES in radio
-    assert board.receive() == 250 and board.frame[0] == 0
+    assert "\nRXBUF_BYTES = const(%d)" % node_module.RXBUF_BYTES in radio
+    assert node.receive() == 250 and node.frame[0] == 0
 
 
 def test_an_attacker_who_plays_back_frames_does_no_harm():
@@ -158,14 +158,14 @@ def test_an_attacker_who_plays_back_frames_does_no_harm():
     world.run(20_000)
     assert faults.kinds == ["replays"] and len(world.checks.leaders) == 1
     assert all(asked.code is not None and asked.code != UNKNOWN for asked in world.proposals[:-5])
-    assert sum(board.driver.refused["replay"] for board in world.boards.values()) > 20
+    assert sum(node.driver.refused["replay"] for node in world.nodes.values()) > 20
     with pytest.raises(ValueError, match="only these faults: loss,"):
         campaign.prepare(1, only="rain")
 
 
 @pytest.mark.parametrize("kind", [VOTE_REQUEST, DISCOVER])
 def test_questions_that_are_played_back_get_no_answers(kind):
-    """An attacker plays back 250 frames a second, from a handover, or from a board that looked for
+    """An attacker plays back 250 frames a second, from a handover, or from a node that looked for
     its cluster. Once, that stopped a third or more of all writes."""
     cluster, heard = BenchCluster(5, seed=3), []
     world = cluster.world
@@ -186,12 +186,12 @@ def test_questions_that_are_played_back_get_no_answers(kind):
 
 
 def test_a_recorded_discover_gets_one_answer_from_the_whole_cluster():
-    world = led(boards=7)
+    world = led(nodes=7)
     world.run(12_000)  # they look around every 10 s
     recorded = next(frame for frame in world.sent if frame[1] == DISCOVER)
     world.sent.clear()
     for _ in range(20):
-        for me in world.boards:
+        for me in world.nodes:
             world.deliver(me, recorded)
         world.run(100)
     caused = [frame for frame in world.sent if frame[1] in (DISCOVER, ANNOUNCE)]
@@ -199,7 +199,7 @@ def test_a_recorded_discover_gets_one_answer_from_the_whole_cluster():
 
 
 def test_an_old_command_that_is_played_back_does_not_even_reach_the_log():
-    """Once, 60 copies a second were written to flash, after the boards had forgotten the
+    """Once, 60 copies a second were written to flash, after the nodes had forgotten the
     outcome."""
     cluster, heard = BenchCluster(3), []
     world = cluster.world
@@ -209,14 +209,14 @@ def test_an_old_command_that_is_played_back_does_not_even_reach_the_log():
     for _ in range(3):
         cluster.write(follower)
     cluster.settled()
-    last = world.boards[world.leader()].raft.log.last_index
+    last = world.nodes[world.leader()].raft.log.last_index
     for _ in range(50):
         world.send_from_outside(heard[0])
         world.run(10)
-    assert world.boards[world.leader()].raft.log.last_index == last
+    assert world.nodes[world.leader()].raft.log.last_index == last
 
 
-def test_a_board_whose_flash_was_erased_joins_soon():
+def test_a_node_whose_flash_was_erased_joins_soon():
     """Also while an attacker plays back frames (with seed 700000179, it once took 10 s)."""
     world, _ = campaign.prepare(3, 5, 20, only="replays")
     assert world.run_until_true(world.leader, 5000)
@@ -226,5 +226,5 @@ def test_a_board_whose_flash_was_erased_joins_soon():
     world.wipe(me)
     world.run(500)
     world.restart(me)
-    is_in = lambda: world.boards[me].driver.joining.takes_part()  # noqa: E731
+    is_in = lambda: world.nodes[me].driver.joining.takes_part()  # noqa: E731
     assert world.run_until_true(is_in, 500)

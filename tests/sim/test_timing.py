@@ -1,4 +1,4 @@
-"""tools.sim.timing: the work of a board takes as long as its table says."""
+"""tools.sim.timing: the work of a node takes as long as its table says."""
 
 import itertools
 
@@ -45,7 +45,7 @@ def test_a_loop_that_sleeps_wakes_with_its_ticks():
 
 def test_sectors_are_erased_ahead_in_quiet_moments():
     built = world(Timing(SPINS))
-    store = built.boards[built.leader()].driver.journal.store
+    store = built.nodes[built.leader()].driver.journal.store
     assert store.ready == SECTORS - 1 and not store.dirty
     for _ in range(300):
         write_ms(built)
@@ -56,12 +56,12 @@ def test_sectors_are_erased_ahead_in_quiet_moments():
 
 def test_garbage_is_collected():
     built = world(Timing(SPINS))
-    board = built.boards[1]
-    board.garbage = 0
+    node = built.nodes[1]
+    node.garbage = 0
     built.run(100)
-    some = board.garbage
+    some = node.garbage
     built.run(20_000)
-    assert some > 0 and board.garbage < 60_000
+    assert some > 0 and node.garbage < 60_000
 
 
 def test_a_loop_does_not_sleep_while_it_expects_answers():
@@ -77,8 +77,8 @@ def test_a_loop_does_not_sleep_while_it_expects_answers():
     assert spins < sleeps < spins + 10 * 9
 
 
-def test_boards_send_their_acks_one_after_another():
-    """Once, all boards finished writing the entry at the same moment, and then sent their acks at
+def test_nodes_send_their_acks_one_after_another():
+    """Once, all nodes finished writing the entry at the same moment, and then sent their acks at
     the same time."""
     cluster = BenchCluster(5)
     acks_us = []

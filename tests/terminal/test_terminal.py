@@ -32,7 +32,7 @@ def lines(app):
 
 
 def seen(nodes, script, **settings):
-    """Run `script(pilot, app, cluster)` for a cluster of `nodes` boards."""
+    """Run `script(pilot, app, cluster)` for a cluster of `nodes` nodes."""
 
     async def main():
         with (
@@ -64,20 +64,20 @@ def test_no_widget_hides_a_method_of_textual():
 def test_80_by_24_letters_are_enough():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)
-        await until(pilot, lambda: "5 boards heard" in lines(app)[0])
-        # A board's first frame need not say what its role is.
+        await until(pilot, lambda: "5 nodes heard" in lines(app)[0])
+        # A node's first frame need not say what its role is.
         await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
         shown = lines(app)
-        assert len(shown) == 24 and "♛ board 1 leads term 1  ·  5 boards heard" in shown[0]
+        assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 nodes heard" in shown[0]
         assert shown[1].split() == [
-            *"board role term vote last flash commit apply".split(),
+            *"node role term vote last flash commit apply".split(),
             "[0]",
         ] + ["[%d]" % cell for cell in range(1, 5)]
         assert [row.split()[:3] for row in shown[2:4]] == [
             ["♛", "1", "leader"],
             ["●", "2", "follower"],
         ]
-        assert any("board 1 leads term 1" in row for row in shown[1:]) and "quit" in shown[-1]
+        assert any("node 1 leads term 1" in row for row in shown[1:]) and "quit" in shown[-1]
         app.post_message(AppBlur())
         await pilot.pause()
         assert app.app_focus  # else the keys are missing in a browser
@@ -105,7 +105,7 @@ def test_a_place_has_a_column():
     seen(5, script)
 
 
-def test_control_codes_of_boards_do_not_reach_the_terminal():
+def test_control_codes_of_nodes_do_not_reach_the_terminal():
     async def script(pilot, app, cluster):
         app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
         await asyncio.to_thread(put, cluster, **{"\x1b[31m": "\x9b2J"})
@@ -118,7 +118,7 @@ def test_control_codes_of_boards_do_not_reach_the_terminal():
 
 
 @pytest.mark.slow
-def test_a_silent_board_a_filter_and_a_pause():
+def test_a_silent_node_a_filter_and_a_pause():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: any("● 4" in row for row in lines(app)))
         cluster.kill(4)
@@ -126,8 +126,8 @@ def test_a_silent_board_a_filter_and_a_pause():
         await pilot.press("slash")
         app._line.value = "node:4"
         await pilot.press("enter")
-        shown = [row for row in lines(app)[8:-1] if "board" in row]
-        assert shown and all("board 4" in row for row in shown)
+        shown = [row for row in lines(app)[8:-1] if "node" in row]
+        assert shown and all("node 4" in row for row in shown)
         await pilot.press("slash")
         app._line.value = "x:4"
         await pilot.press("enter")
@@ -136,7 +136,7 @@ def test_a_silent_board_a_filter_and_a_pause():
         await pilot.press("enter", "space")
         cluster.revive(4)
         await until(pilot, lambda: "paused" in lines(app)[0])
-        await until(pilot, lambda: not app._watching.live.model.boards[4].silent)
+        await until(pilot, lambda: not app._watching.live.model.nodes[4].silent)
         assert any("✕ 4" in row for row in lines(app))
         await pilot.press("space")
         await until(pilot, lambda: any("● 4" in row for row in lines(app)))

@@ -334,7 +334,7 @@ async def main(cluster):
     with Running(source) as running:
         running.leader()
         found = running.wait_for(1, "use await")
-        held_ms = int(re.search(r"app.py held this board for (\d+) ms", found).group(1))
+        held_ms = int(re.search(r"app.py held this node for (\d+) ms", found).group(1))
         assert held_ms >= 400
         running.commits(2, 2, 34)
 
@@ -347,7 +347,7 @@ async def main(cluster):
     print("BLOCKS")
     time.sleep(20)
 """
-SAID = "app.py line 7 blocked this board for a second and was stopped: use await asyncio.sleep"
+SAID = "app.py line 7 blocked this node for a second and was stopped: use await asyncio.sleep"
 
 
 def is_ack_of(node, heard):
@@ -370,15 +370,15 @@ def test_a_program_that_blocks_for_long_is_stopped():
             assert clock_ms() - began_ms < 2000
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
         problems = [problem["what"] for problem in look(running.cluster)["problems"]]
-        assert problems == ["board %d: %s" % (leader, SAID)]
+        assert problems == ["node %d: %s" % (leader, SAID)]
         assert running.boots()[leader - 1] == 1
 
 
 @pytest.mark.parametrize(
     "then, says, boots",
     [
-        ("pass", "blocked this board for a second and could not be stopped", 2),
-        ("await asyncio.sleep(0.1)", "raftnow: app.py blocked this board for a second", 1),
+        ("pass", "blocked this node for a second and could not be stopped", 2),
+        ("await asyncio.sleep(0.1)", "raftnow: app.py blocked this node for a second", 1),
     ],
 )
 def test_a_program_that_catches_interrupts_is_stopped_or_left_out(then, says, boots):
@@ -479,7 +479,7 @@ def test_a_program_in_a_router_s_network_keeps_its_board_on_that_channel():
 
 
 @pytest.mark.parametrize("name", ["buzzer", "rainbow", "thermostat"])
-def test_examples_with_parts_run_on_micropython_as_on_simulated_boards(name):
+def test_examples_with_parts_run_on_micropython_as_on_simulated_nodes(name):
     with VirtualCluster("parts", nodes=1, app=EXAMPLES / (name + ".py")) as running:
         with Link.to(running.cluster) as link:
             link.wait_leader(WAIT_S)

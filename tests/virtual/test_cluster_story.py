@@ -122,7 +122,7 @@ def test_a_board_that_was_off_for_long_gets_a_snapshot(demo, link):
 
 
 def members(link, node):
-    """The members as board `node` knows them: {id: (incarnation, role)}."""
+    """The members as node `node` knows them: {id: (incarnation, role)}."""
     reading = link.read(node, WAIT_S, part=MEMBERS)
     assert reading.values is not None, reading.reason
     return {member: (incarnation, role) for member, incarnation, role, _ in reading.values}
@@ -194,12 +194,12 @@ def test_the_command_line(demo, link, tmp_path):
     raftnow("add 2 -4")
     raftnow("set 2 31 --if 30")
     assert "holds another value" in raftnow("set 2 32 --if 30", 1)
-    assert '"values": {"0": 0, "1": 0, "2": 31,' in raftnow("get --board 4 --json")
+    assert '"values": {"0": 0, "1": 0, "2": 31,' in raftnow("get --node 4 --json")
     assert "whole number" in raftnow("set 2 ON", 1)
     victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(WAIT_S))
-    assert raftnow("transfer %d" % victim) == "board %d leads\n" % victim
-    boards = json.loads(raftnow("status --json"))["boards"]
-    assert [board["member"] for board in boards] == ["voter"] * 5
+    assert raftnow("transfer %d" % victim) == "node %d leads\n" % victim
+    nodes = json.loads(raftnow("status --json"))["nodes"]
+    assert [node["member"] for node in nodes] == ["voter"] * 5
     assert "leads term" in raftnow("watch --seconds 2")
 
 

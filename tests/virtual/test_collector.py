@@ -81,9 +81,7 @@ def test_boards_follow_a_collector_whose_router_moves(demo, link):
         client = routed.client
         assert routed.run(lambda: client.subscription.channel == 6, WAIT_S)
         there_ms = clock_ms()
-        assert routed.run(
-            lambda: max(b.heard_ms for b in client.boards.values()) > there_ms, WAIT_S
-        )
+        assert routed.run(lambda: max(b.heard_ms for b in client.nodes.values()) > there_ms, WAIT_S)
         took_s = time.monotonic() - began
         print("heard on the new channel after %.1f s" % took_s)
         write(routed, 2)

@@ -6,7 +6,7 @@ import pytest
 
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.boards import BoardError, patch, provision
-from raftnow.tools.boards.serial import Board
+from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.build import FOLDERS, ROOT, modules
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import WAIT_S
@@ -58,7 +58,7 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
         assert room.mended() == [1, 2, 3] and room.boots() == [2, 2, 2]
         assert sum("takes over" in step for step in steps) == 1
 
-        with pytest.raises(BoardError, match="board . fails with this, and runs without it"):
+        with pytest.raises(BoardError, match="node . fails with this, and runs without it"):
             patch.update(link, steps.append, bad)
         boots = room.boots()
         assert sorted(boots) == [2, 2, 6], "three bad starts, and the others were left alone"
@@ -68,7 +68,7 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
         room.restart(tried)
         assert room.mended() == [1, 2, 3], "they have gone back to the one before"
 
-        with Board(room.boards.port(room.board(tried))) as board:
+        with SerialBoard(room.boards.port(room.board(tried))) as board:
             assert provision.look(board).patch > 0
         room.boards.flash(room.board(tried), modules(room.changed("other", "pass")))
         room.restart(tried)
@@ -89,6 +89,6 @@ def test_a_patch_with_which_no_leader_is_found_is_given_up(tmp_path):
         mute = room.changed("mute", "return True", "firmware/radio/espnow.py", head)
         programs = mute / "firmware/programs/current.py"
         programs.write_text(programs.read_text().replace("30_000", "3_000"))  # its patience, in ms
-        with pytest.raises(BoardError, match="board . fails with this, and runs without it"):
+        with pytest.raises(BoardError, match="node . fails with this, and runs without it"):
             patch.update(link, print, mute)
         assert sorted(room.boots()) == [1, 1, 3]

@@ -103,7 +103,7 @@ def room(tmp_path):
 
 def test_a_program_is_pushed_and_replaced_by_the_one_before(room):
     code, told = room.push(FIRST)
-    assert code == 0 and len(re.findall(r"board \d  program\.py  for", told)) == 3, told
+    assert code == 0 and len(re.findall(r"node \d  program\.py  for", told)) == 3, told
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set(-1, 1)\n", "line 2: ValueError: a place"),
         (HOARDS, r"line \d took the memory that Wi-Fi needs and was stopped"),
@@ -111,15 +111,15 @@ def test_a_program_is_pushed_and_replaced_by_the_one_before(room):
         code, told = room.push(bad)
         assert code == 1 and "went back to the previous program" in told
         # Once it has failed on two of three, the third may go back before it fails there, too.
-        failed = " ".join(re.findall(r"(.*boards?.*): program\.py " + error, told))
-        assert failed == "all boards" or len(re.findall(r"\d", failed)) >= 2, told
-        why = r"the new program failed \(program\.py %s.*\), so the boards went back to program.py"
+        failed = " ".join(re.findall(r"(.*nodes?.*): program\.py " + error, told))
+        assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, told
+        why = r"the new program failed \(program\.py %s.*\), so the nodes went back to program.py"
         eventually(lambda why=why % error: re.search(why, room.run("app")[1]))
     begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
     eventually(lambda: [re.findall("BEGINS|ENDS", one) for one in room.consoles()] == [begun] * 3)
     code, told = room.push(BLOCKS_ON_ONE)
-    assert code == 1 and len(re.findall(r"board \d  house\.py  for", told)) == 3, told
-    assert re.search(r"rooms\.py line \d blocked this board for a second and was stopped", told)
+    assert code == 1 and len(re.findall(r"node \d  house\.py  for", told)) == 3, told
+    assert re.search(r"rooms\.py line \d blocked this node for a second and was stopped", told)
     room.boards.restart(room.board(3))
     eventually(lambda: room.consoles()[2].count("WARM") == 2)
     code, told = room.run("app", "back")
@@ -136,10 +136,10 @@ def test_a_program_that_fills_the_flash_and_nvs_can_be_replaced(room):
     eventually(lambda: all("FULL" in one for one in room.consoles()))
     assert all("NVS_NOT_ENOUGH_SPACE" in one for one in room.consoles())
     told = room.run("app")[1]
-    why = r"board 1: program\.py line \d+: OSError: the flash is full, so delete old files"
+    why = r"node 1: program\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, told), told
     code, told = room.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
-    assert code == 0 and len(re.findall(r"board \d  program\.py  for", told)) == 3, told
+    assert code == 0 and len(re.findall(r"node \d  program\.py  for", told)) == 3, told
     eventually(lambda: all("BEGINS" in one for one in room.consoles()))
 
 

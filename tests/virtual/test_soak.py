@@ -24,7 +24,7 @@ def test_a_short_soak(monkeypatch):
     faults = sorted(set(FAULTS))
     events = [*POWER_CUT, *((5.0 + 0.1 * n, fault) for n, fault in enumerate(faults))]
     monkeypatch.setattr(soak, "schedule", lambda *_: events)
-    words = ["soak", "--minutes", "0.12", "--seed", "1", "--boards", "3"]
+    words = ["soak", "--minutes", "0.12", "--seed", "1", "--nodes", "3"]
     ended = CliRunner().invoke(rigs.group, words)
     result = json.loads(ended.stdout.strip().split("\n")[-1])
     assert ended.exit_code == 0 and result["ok"], (result, ended.stderr)
@@ -38,7 +38,7 @@ def test_a_short_soak(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
-def test_the_soak_finds_boards_that_forget_their_log(tmp_path, monkeypatch):
+def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     root = without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path)
     monkeypatch.setattr(soak, "schedule", lambda *_: POWER_CUT)
     said = []
@@ -51,7 +51,7 @@ def test_the_soak_notes_what_clients_heard():
     notes = Notes()
     for node, epoch in ((1, 5), (2, 5), (1, 5), (1, 6)):
         notes.read("a", 10, Reading(1, node, 0, level=STALE, values={0: 7, 1: 8}, boot=(1, epoch)))
-    told = [(o.board, o.boot, o.value) for o in notes.history.operations]
+    told = [(o.node, o.boot, o.value) for o in notes.history.operations]
     assert told == [(b, boot, {0: 7, 1: 8}) for b, boot in ((1, 1), (2, 2), (1, 1), (1, 3))]
     notes.history.operations.clear()
     command = Command(1, 2, 0, "")

@@ -11,12 +11,12 @@ from raftnow.host_ui.client.faults import KINDS, POWER
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import FAULT
-from raftnow.host_ui.window.keys import BOARD
+from raftnow.host_ui.window.keys import NODE
 from tests.window.test_viewer import boxes, cluster, open_window  # noqa: F401
 
 
-class SimulatedBoards:
-    """Boards that can be killed and started."""
+class SimulationControl:
+    """Nodes that can be killed and started."""
 
     def __init__(self):
         self.done = []
@@ -36,7 +36,7 @@ class SimulatedBoards:
 
 def opened(open_window, cluster, qtbot, **options):
     window = open_window(cluster.port, cluster.key, **options)
-    qtbot.waitUntil(lambda: len(window.model.nodes()) == 5 and window.model.leader() == 1)
+    qtbot.waitUntil(lambda: len(window.model.node_ids()) == 5 and window.model.leader() == 1)
     window.guide.stop()
     window.picture.setFocus()
     qtbot.waitUntil(window.isActiveWindow)
@@ -45,7 +45,7 @@ def opened(open_window, cluster, qtbot, **options):
 
 @pytest.fixture
 def window(open_window, cluster, qtbot):
-    return opened(open_window, cluster, qtbot, simulated=SimulatedBoards())
+    return opened(open_window, cluster, qtbot, simulated=SimulationControl())
 
 
 def acts(window):
@@ -55,7 +55,7 @@ def acts(window):
 
 
 def places(window):
-    """The place of each board, px."""
+    """The place of each node, px."""
     return {node: (round(at.x()), round(at.y())) for node, at in window.picture._points.items()}
 
 
@@ -64,7 +64,7 @@ def press(qtbot, window, keys):
         qtbot.keyClick(window, key)
 
 
-def test_keys_act_on_the_chosen_board_and_b_ends_all_faults(window, qtbot):
+def test_keys_act_on_the_chosen_node_and_b_ends_all_faults(window, qtbot):
     for keys, wanted in (
         ("1L", "step-down 1"),
         ("4U", "pause 4 2000 ms"),
@@ -79,11 +79,11 @@ def test_keys_act_on_the_chosen_board_and_b_ends_all_faults(window, qtbot):
     assert set(window._simulated.done) == {"heal"}
 
 
-def test_a_fault_that_boards_refuse_is_not_shown(window, qtbot, cluster):
-    for board in cluster.boards.values():
-        board.driver.requests._faults = None
+def test_a_fault_that_nodes_refuse_is_not_shown(window, qtbot, cluster):
+    for node in cluster.nodes.values():
+        node.driver.requests._faults = None
     press(qtbot, window, "4P")
-    rejected = re.compile(r"partition 4 / 1 2 3 5: board \d: rejected")
+    rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
     refused = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
     qtbot.waitUntil(lambda: len(refused()) == 5)
     assert acts(window) == [] and window.picture.groups == []
@@ -102,13 +102,13 @@ def test_active_faults():
     assert active_faults(model, 2000) == {}
 
 
-def test_without_a_leader_a_board_has_to_be_chosen(window, qtbot, cluster):
+def test_without_a_leader_a_node_has_to_be_chosen(window, qtbot, cluster):
     for node in (1, 2, 3):
         cluster.kill(node)
     qtbot.waitUntil(lambda: window.model.leader() is None)
     press(qtbot, window, "UP")
     assert acts(window) == [] and len(boxes(window)) == 2
-    assert all("Choose a board first" in text for text in boxes(window))
+    assert all("Choose a node first" in text for text in boxes(window))
 
 
 def test_letters_in_a_field_are_not_keys(window, qtbot):
@@ -117,8 +117,8 @@ def test_letters_in_a_field_are_not_keys(window, qtbot):
     assert acts(window) == [] and window.form.value.text() == "k p"
 
 
-def test_the_menu_of_a_board_has_five_actions_and_kill_crosses_it_out(window, qtbot, cluster):
-    menu = window.menus[BOARD]
+def test_the_menu_of_a_node_has_five_actions_and_kill_crosses_it_out(window, qtbot, cluster):
+    menu = window.menus[NODE]
     window.select(1)
 
     def texts():
@@ -129,22 +129,22 @@ def test_the_menu_of_a_board_has_five_actions_and_kill_crosses_it_out(window, qt
     cluster.kill(1)
     menu.actions()[0].trigger()
     assert window._simulated.done == [("kill", 1)]
-    board = window.model.boards[1]
-    qtbot.waitUntil(lambda: window.picture.is_gone(board))
-    assert not board.silent, "without the order, this takes longer"
+    node = window.model.nodes[1]
+    qtbot.waitUntil(lambda: window.picture.is_gone(node))
+    assert not node.silent, "without the order, this takes longer"
     assert texts()[0] == "Start again"
     menu.actions()[0].trigger()
     assert window._simulated.done[-1] == ("start", 1)
     cluster.revive(1)
-    qtbot.waitUntil(lambda: not window.picture.is_gone(board))
+    qtbot.waitUntil(lambda: not window.picture.is_gone(node))
 
 
 @pytest.mark.parametrize("is_ordered", [True, False])
 @pytest.mark.slow
-def test_boards_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, is_ordered):
+def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, is_ordered):
     window.actions_by_name["tour"].trigger()
     before = None
-    while before != (now := places(window)):  # until the boards do not move any more
+    while before != (now := places(window)):  # until the nodes do not move any more
         before = now
         qtbot.wait(500)
     if is_ordered:
@@ -154,7 +154,7 @@ def test_boards_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster,
 
     def is_replaced():
         seen.append(places(window))
-        return window.model.boards[1].silent and window.model.leader() == 2
+        return window.model.nodes[1].silent and window.model.leader() == 2
 
     qtbot.waitUntil(is_replaced)
     qtbot.wait(500)  # time to begin a move that must not happen
@@ -174,7 +174,7 @@ def test_a_split_network_looks_split(window, qtbot, cluster):
     assert window.faults.isVisible()
     window.faults.heal()
     qtbot.waitUntil(lambda: picture.groups == [])
-    # A split that this PC has not caused shows by the leaders that boards follow.
+    # A split that this PC has not caused shows by the leaders that nodes follow.
     follow = window.history.model.groups
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
     qtbot.waitUntil(lambda: picture.groups == [[1, 2], [3, 4, 5]])

@@ -63,7 +63,7 @@ def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, mo
         open_window,
         cluster,
         qtbot,
-        simulated=test_faults.SimulatedBoards(),
+        simulated=test_faults.SimulationControl(),
         recordings=str(tmp_path),
     )
     window.asked = 0
@@ -83,7 +83,7 @@ def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, mo
     for name, key in sorted(rows, key=lambda row: row[0] == "quit"):
         prepare(window, name)
         qtbot.waitUntil(window.isActiveWindow)
-        # The last key may have stopped the leader. On a busy computer, boards may be silent, too.
+        # The last key may have stopped the leader. On a busy computer, nodes may be silent, too.
         qtbot.waitUntil(lambda: window.history.model.leader() is not None)
         before = CHANGES[name](window)
         pressed = QKeySequence(key)[0]
@@ -98,7 +98,7 @@ def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, mo
 def test_the_keys_in_a_menu_work_while_it_is_open(open_window, cluster, qtbot):  # noqa: F811
     """But not Left and Right, which open the next menu."""
     window = test_faults.opened(
-        open_window, cluster, qtbot, simulated=test_faults.SimulatedBoards()
+        open_window, cluster, qtbot, simulated=test_faults.SimulationControl()
     )
     pressed, wanted = [], []
     for title, menu in window.menus.items():

@@ -24,7 +24,7 @@ def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
     player.change_speed(100)
     qtbot.waitUntil(lambda: window.focusWidget() is yes)  # the lesson has paused
     assert story.question in strip.label.text() and yes.isVisible() and not following.isVisible()
-    assert len(window.model.boards) >= 3 and story.moral not in strip.label.text()
+    assert len(window.model.nodes) >= 3 and story.moral not in strip.label.text()
     height = window.picture.height()
     yes.click()
     qtbot.waitUntil(lambda: story.moral in strip.label.text())
@@ -39,7 +39,7 @@ def test_lessons_are_in_the_menu_and_lead_to_the_next_one(open_window, cluster, 
     live.menus[LESSON].actions()[0].trigger()
     first = Window.others[-1]
     qtbot.waitUntil(first.isVisible)
-    assert first.windowTitle() == "Two boards ask for votes at once"
+    assert first.windowTitle() == "Two nodes ask for votes at once"
     first.player.change_speed(100)
     qtbot.waitUntil(lambda: first.focusWidget() is first.guide.buttons["&Yes"])
     first.activateWindow()
@@ -57,14 +57,14 @@ def test_lessons_are_in_the_menu_and_lead_to_the_next_one(open_window, cluster, 
 def test_the_timeline_of_a_lesson_has_each_leader_in_its_time(qtbot):
     window = Window(None, "", replay=perform("minority_heals"), lesson="minority_heals")
     qtbot.addWidget(window)
-    lanes, boards = window.timeline.lanes, window.history.model.boards
-    leads = [part[2:] for node in boards for part in lanes.segments(node) if part[2] == LEADER]
+    lanes, nodes = window.timeline.lanes, window.history.model.nodes
+    leads = [part[2:] for node in nodes for part in lanes.segments(node) if part[2] == LEADER]
     assert len(set(leads)) > 1
 
 
 def test_a_story_of_your_own_is_shown_without_a_question(tmp_path, qtbot):
     path = tmp_path / "mine.txt"
-    path.write_text("# Mine\n\nboards 3\nelect 2\ncheck\n----\n")
+    path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
     window = Window(None, "", replay=perform(str(path)), lesson=str(path))
     qtbot.addWidget(window)
     window.show()

@@ -18,7 +18,7 @@ from raftnow.host_ui.window.keys import PANELS
 from raftnow.host_ui.window.preferences import Preferences
 from tests.random_recording import CLUSTER, RandomRecording
 from tests.window import test_viewer
-from tests.window.test_viewer import board_fact, cluster, do, open_window, window  # noqa: F401
+from tests.window.test_viewer import cluster, do, node_fact, open_window, window  # noqa: F401
 
 LEFT = Qt.MouseButton.LeftButton
 
@@ -46,7 +46,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
         one.actions_by_name[name].trigger()
     one.close()
     again = open_window(cluster.port, cluster.key, look=None, preferences=kept())
-    assert open_panels(again) == {"database", "boards", "events"}
+    assert open_panels(again) == {"database", "nodes", "events"}
     assert again.docks.docks["events"].isFloating()
     assert theme.look == theme.LIGHT and again._percent == 110 and not again.picture.moving.beats
     again.actions_by_name["layout"].trigger()
@@ -99,14 +99,14 @@ def test_a_wrong_filter_says_why_and_changes_nothing(window, qtbot):
     qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
 
 
-def test_the_health_of_boards_is_also_in_a_recording(window, qtbot, cluster, tmp_path):
-    cluster.boards[3].store.years = lambda uptime_s: 1
-    qtbot.waitUntil(lambda: board_fact(window, 3, "flash, years") == "1")
-    qtbot.waitUntil(lambda: board_fact(window, 3, "program") not in (None, "·"))
-    assert int(board_fact(window, 3, "signal, dBm")) < 0 and board_fact(window, 3, "lost, %") == "0"
-    assert int(board_fact(window, 3, "memory, KiB")) > 0
+def test_the_health_of_nodes_is_also_in_a_recording(window, qtbot, cluster, tmp_path):
+    cluster.nodes[3].store.years = lambda uptime_s: 1
+    qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")
+    qtbot.waitUntil(lambda: node_fact(window, 3, "program") not in (None, "·"))
+    assert int(node_fact(window, 3, "signal, dBm")) < 0 and node_fact(window, 3, "lost, %") == "0"
+    assert int(node_fact(window, 3, "memory, KiB")) > 0
     Writer(tmp_path / "one.raftlog", window.history.written()).close()
-    assert load_history(tmp_path / "one.raftlog").model.boards[3].wear["years"] == 1
+    assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
 
 
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
@@ -122,10 +122,10 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     assert (message.src, message.seq, message.type) == (mark.src, mark.seq, mark.type)
 
 
-def test_clicks_and_keys_choose_boards_and_values(window, qtbot):
+def test_clicks_and_keys_choose_nodes_and_values(window, qtbot):
     qtbot.mouseClick(window.picture, LEFT, pos=window.picture._points[1].toPoint())
     assert window.picture.selected == 1
-    assert "Board 1 is chosen" in window.picture.accessibleDescription()
+    assert "Node 1 is chosen" in window.picture.accessibleDescription()
     window.database.cellClicked.emit(4, 2)
     assert (window.picture.selected, window.form.place.text()) == (3, "4")
     window.database.setFocus()
@@ -133,7 +133,7 @@ def test_clicks_and_keys_choose_boards_and_values(window, qtbot):
     qtbot.keyClick(window.database, Qt.Key.Key_Right)
     qtbot.keyClick(window.database, Qt.Key.Key_Return)
     assert (window.picture.selected, window.form.place.text()) == (2, "1") and window.player.live
-    assert window.form.node.text() == "", "a click does not fill in the board"
+    assert window.form.node.text() == "", "a click does not fill in the node"
 
 
 def test_screen_readers_get_the_text_of_each_label(window):
@@ -176,7 +176,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(window, qtbot, panel):
                 wants = one.sizeHint()
                 assert one.width() >= wants.width() - 2, (one.text(), one.size(), wants)
                 assert one.height() >= wants.height() - 2, (one.text(), one.size(), wants)
-    for table in (window.database, window.boards):
+    for table in (window.database, window.nodes):
         if table.isVisible():
             assert table.horizontalScrollBar().maximum() == 0
             assert table.verticalScrollBar().maximum() == 0
@@ -196,7 +196,7 @@ def test_open_panels_have_enough_room_and_tabs_take_turns(window, qtbot):
         panels = {name: dock.widget() for name, dock in window.docks.docks.items()}
         return {name: one.size() for name, one in panels.items() if is_seen(one)}
 
-    for name in ("boards", "logs", "timeline", "events", "frames"):
+    for name in ("nodes", "logs", "timeline", "events", "frames"):
         buttons[name].click()
         qtbot.waitUntil(lambda name=name: name in seen())
         qtbot.wait(300)  # the panels get their sizes
@@ -231,10 +231,10 @@ def test_light_and_dark_are_two_states(open_window, cluster, kept, monkeypatch):
 
 
 def test_a_new_user_gets_the_tour_and_its_buttons_work(open_window, cluster, qtbot):
-    class SimulatedBoards:
+    class SimulationControl:
         kill = start = part = heal = None
 
-    window = open_window(cluster.port, cluster.key, simulated=SimulatedBoards(), greets=True)
+    window = open_window(cluster.port, cluster.key, simulated=SimulationControl(), greets=True)
     guide = window.guide
     qtbot.waitUntil(lambda: bool(guide.tour.moral))
     qtbot.waitUntil(lambda: "leads term" in guide.label.text())

@@ -1,4 +1,4 @@
-"""What is at the pins of simulated boards: the picture, and the mouse."""
+"""What is at the pins of simulated nodes: the picture, and the mouse."""
 
 import pytest
 from PyQt6.QtCore import Qt
@@ -28,12 +28,12 @@ def window(open_window, tmp_path, qtbot):  # noqa: F811
     with Demo(3, program={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo.cluster.port, demo.cluster.key, name="demo")
         qtbot.waitUntil(lambda: len(places(window)) == 18)
-        qtbot.wait(300)  # the boards move to their places
+        qtbot.wait(300)  # the nodes move to their places
         yield window
 
 
 def places(window):
-    """{(board, kind): (its middle, the part)}"""
+    """{(node, kind): (its middle, the part)}"""
     found = window.picture._parts._places
     return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in found}
 
@@ -57,8 +57,8 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monk
     monkeypatch.setattr(State, "read", lambda *how: received.append(read(*how)) or received[-1])
     lit = {"kind": "lamp", "pin": 2, "level": 1}
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lambda: any(lit in state.boards[2] for state in received))
-    qtbot.waitUntil(lambda: lit not in received[-1].boards[2] and not lamp())
+    qtbot.waitUntil(lambda: any(lit in state.nodes[2] for state in received))
+    qtbot.waitUntil(lambda: lit not in received[-1].nodes[2] and not lamp())
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
     qtbot.waitUntil(lamp)
     qtbot.wait(500)
@@ -70,14 +70,14 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monk
     qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
 
 
-def test_a_board_measures_the_value_of_a_slider(window, qtbot):
+def test_a_node_measures_the_value_of_a_slider(window, qtbot):
     click(window, qtbot, 1, "slider", 34, share=0.25)
     qtbot.waitUntil(lambda: 0.1 < shown(window, 1, "lamp", 13, "level") < 0.4)
     click(window, qtbot, 1, "thermometer", 4, share=0.75)
     qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40)
 
 
-def test_boards_without_power_have_no_parts_and_a_key_slows_time(window, qtbot):
+def test_nodes_without_power_have_no_parts_and_a_key_slows_time(window, qtbot):
     window.faults.order("kill 1")
     qtbot.waitUntil(lambda: len(places(window)) == 12)
     window.actions_by_name["still"].trigger()

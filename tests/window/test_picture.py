@@ -1,4 +1,4 @@
-"""The picture of the boards: texts do not overlap, marks move, and shapes are enough without
+"""The picture of the nodes: texts do not overlap, marks move, and shapes are enough without
 colours."""
 
 from itertools import combinations
@@ -7,9 +7,9 @@ import pytest
 from PyQt6.QtCore import QPointF
 from PyQt6.QtGui import QFontMetricsF, QImage, QPainter
 
-from raftnow.host_ui.model.board_state import BoardState
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.window import theme
 from raftnow.host_ui.window.moving_marks import MARKS_MAX, MOVING_MS, SIGNS, MovingMarks
 from raftnow.host_ui.window.picture import Picture
@@ -54,8 +54,8 @@ def test_texts_do_not_overlap_and_are_inside_the_picture(
         window = open_window(demo.cluster.port, demo.cluster.key, demo.cluster.name)
         window._scale(percent)
         window.resize(1366, 768)
-        qtbot.waitUntil(lambda: len(window.model.boards) == nodes)
-        qtbot.wait(1000)  # the boards move to their places
+        qtbot.waitUntil(lambda: len(window.model.nodes) == nodes)
+        qtbot.wait(1000)  # the nodes move to their places
         texts = written(window.picture)
         window._scale(100)
         assert {"1", str(nodes), "this PC", "leader"} <= {text[0] for text in texts}
@@ -83,7 +83,7 @@ def test_signs_and_roles_differ_without_colours_and_words(qtbot, look):
     picture.resize(400, 400)
     for role in (LEADER, FOLLOWER, CANDIDATE, "silent"):
         is_silent = role == "silent"
-        model.boards = {3: BoardState(3, 0, is_silent, None if is_silent else role, term=1)}
+        model.nodes = {3: NodeState(3, 0, is_silent, None if is_silent else role, term=1)}
         picture.show_moment(model, 0)
         at = picture._points[3].toPoint()
         size = int(picture.size_px)
@@ -97,10 +97,10 @@ def test_signs_and_roles_differ_without_colours_and_words(qtbot, look):
 
 @pytest.mark.parametrize("is_dead, votes", [(False, 2), (True, 1)])
 def test_the_title_of_a_group_counts_votes_of_live_voters(qtbot, is_dead, votes):
-    """Three of five boards are no majority, if only one of them has a vote."""
+    """Three of five nodes are no majority, if only one of them has a vote."""
     model = Model()
     for node, leader in enumerate((1, 2, 2, 1, 1), 1):
-        model.boards[node] = BoardState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
+        model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
     picture = Picture(model)
     qtbot.addWidget(picture)
     picture.resize(800, 600)
@@ -110,7 +110,7 @@ def test_the_title_of_a_group_counts_votes_of_live_voters(qtbot, is_dead, votes)
     assert titles == ["1 of 3 votes, cut off", f"{votes} of 3 votes, cut off"]
 
 
-def test_a_frame_to_one_board_arrives_and_one_to_all_fades():
+def test_a_frame_to_one_node_arrives_and_one_to_all_fades():
     points = {1: QPointF(0, -100), 2: QPointF(100, 0), 3: QPointF(0, 100)}
     moving = MovingMarks()
     marks = [Mark(0, ACK, 2, 1, 7, 1, False, False), Mark(0, VOTE_REQUEST, 1, None, 8, 1, 0, 0)]

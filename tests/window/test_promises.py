@@ -30,27 +30,27 @@ def test_each_alarm_shows_both_sides_until_it_is_closed(window, qtbot, tmp_path)
     promises = window.promises
     show, close = promises.buttons.values()
     text = promises.label.text()
-    assert promises.isVisible() and "board 6 leads term 90, and board 7 leads term 90" in text
-    assert "board 6</b>" in text and "board 7</b>" in text
+    assert promises.isVisible() and "node 6 leads term 90, and node 7 leads term 90" in text
+    assert "node 6</b>" in text and "node 7</b>" in text
     show.click()
     assert not window.player.live and not window.player.playing
     window.player.go_live()
     close.click()
-    assert "board 8 has database" in promises.label.text()
+    assert "node 8 has database" in promises.label.text()
     close.click()
     assert promises.isHidden() and "broken: election safety" in promises.summary.text()
     promises.summary.click()
-    assert "board 7 leads term 90" in boxes(window)[0]
+    assert "node 7 leads term 90" in boxes(window)[0]
     assert "a confirmed change is never lost" in boxes(window)[0]
 
 
-def test_texts_of_boards_are_not_read_as_html(open_window, qtbot, tmp_path):
+def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
     """Else Qt would load pictures, from files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
     with DemoCluster(threaded=True) as cluster:
         one = open_window(cluster.port, cluster.key)
         one.recordings = tmp_path
-        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards)
+        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         fill(one, 3, "lamp", evil)
         one.form.submit()
         qtbot.waitUntil(lambda: "<img" in column(one, 0).get("lamp", ""))
@@ -65,7 +65,7 @@ def test_texts_of_boards_are_not_read_as_html(open_window, qtbot, tmp_path):
         qtbot.waitUntil(lambda: any("<img" in event.text for event in one.events.model.rows))
         row = ["<img" in event.text for event in one.events.model.rows].index(True)
         texts.append(one.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
-        one.model.boards[1].program = evil
+        one.model.nodes[1].program = evil
         qtbot.mouseMove(one.picture, one.picture._points[1].toPoint())
         texts.append(QToolTip.text())
         assert boxes(one) and {one.form.outcome, one.promises.label} <= set(labels)

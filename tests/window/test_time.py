@@ -49,17 +49,17 @@ def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
     assert recorded.player.at_ms == at_ms and state(recorded.model) == before
-    assert "board 1 leads" in recorded.state.text() and not recorded.form.isEnabled()
+    assert "node 1 leads" in recorded.state.text() and not recorded.form.isEnabled()
     qtbot.keyClick(recorded, Key.Key_End)
-    qtbot.waitUntil(lambda: "board 2 leads" in recorded.state.text())
+    qtbot.waitUntil(lambda: "node 2 leads" in recorded.state.text())
     assert recorded.player.live and recorded.form.isEnabled() and recorded.picture.past is None
 
 
 def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, cluster):
     cluster.kill(1)
-    qtbot.waitUntil(lambda: recorded.model.boards[1].silent)
+    qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)
     cluster.revive(1)
-    first = recorded.model.boards[1]
+    first = recorded.model.nodes[1]
     qtbot.waitUntil(lambda: (first.role, first.term) == (FOLLOWER, 2))
     recorded.docks.show("timeline")
     lanes = recorded.timeline.lanes
@@ -73,7 +73,7 @@ def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, 
     start_ms, end_ms, _, _ = parts[roles.index((LEADER, 1))]
     top, high = lanes._lane(0)
     point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + high / 2)
-    assert "board 1: leader in term 1" in lanes.describe(point)
+    assert "node 1: leader in term 1" in lanes.describe(point)
     qtbot.mouseClick(lanes, Qt.MouseButton.LeftButton, pos=point.toPoint())
     assert not recorded.player.live and recorded.player.model.leader() == 1
 
@@ -99,13 +99,13 @@ def test_a_recording_is_shown_as_it_was(recorded, qtbot, tmp_path, monkeypatch):
     qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
     one.player.go(one.history.first_ms)
     qtbot.waitUntil(lambda: "2" not in test_viewer.column(one, 0))
-    for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # only for live boards
+    for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # only for live nodes
         qtbot.keyClick(one, key)
     one.player.playing = True
     one.player.change_speed(100)
     qtbot.waitUntil(lambda: not one.player.playing)
     assert one.player.at_ms == one.history.last_ms
-    qtbot.waitUntil(lambda: "board 1 leads" in one.state.text())
+    qtbot.waitUntil(lambda: "node 1 leads" in one.state.text())
 
 
 @pytest.mark.slow

@@ -45,9 +45,9 @@ def happens(world, recorder, tour, limit_ms=9000):
     return False
 
 
-@pytest.mark.parametrize("boards", (4, 5, 7))
-def test_every_step_comes_to_its_end(boards):
-    world = World(seed=4, boards=boards)
+@pytest.mark.parametrize("nodes", (4, 5, 7))
+def test_every_step_comes_to_its_end(nodes):
+    world = World(seed=4, nodes=nodes)
     recorder = Recorder(world)
     tour = begin(world, recorder)
     read = []
@@ -83,7 +83,7 @@ def test_a_leader_that_transfers_leadership_is_not_dead(world, recorder):
         while tour.title != title:
             tour.next()
         before = tour.model.leader()
-        world.transfer(next(node for node in tour.model.nodes() if node != before))
+        world.transfer(next(node for node in tour.model.node_ids() if node != before))
         assert not happens(world, recorder, tour, 3000)
         assert tour.model.leader() != before and not tour.moral
 

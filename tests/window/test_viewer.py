@@ -70,10 +70,10 @@ def column(window, column):
     return {h.text().strip(): c.text() for h, c in zip(heads, cells, strict=True) if h and c}
 
 
-def board_fact(window, node, name):
-    """A fact about a board, from the table of boards."""
-    window.docks.show("boards")
-    item = window.boards.item([fact[0] for fact in FACTS].index(name), node - 1)
+def node_fact(window, node, name):
+    """A fact about a node, from the table of nodes."""
+    window.docks.show("nodes")
+    item = window.nodes.item([fact[0] for fact in FACTS].index(name), node - 1)
     return item and item.text()
 
 
@@ -90,7 +90,7 @@ def fill(window, node, place, *values):
 
 
 def do(window, qtbot, what, place, *values):
-    """Make the change `what` through board 3; return the text of the outcome."""
+    """Make the change `what` through node 3; return the text of the outcome."""
     form = window.form
     form.what.setCurrentText(what)
     fill(window, 3, place, *values)
@@ -103,18 +103,18 @@ def do(window, qtbot, what, place, *values):
 def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
     fill(window, "", 2, 34)
     qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
-    assert window.form.command.node == 1, "no board named: the leader"
+    assert window.form.command.node == 1, "no node named: the leader"
     qtbot.waitUntil(lambda: "committed as entry 3" in window.form.outcome.text())
-    for board in range(5):
+    for node in range(5):
         values = ["0", "0", "34", "0", "0"]
-        qtbot.waitUntil(lambda b=board, v=values: list(column(window, b).values()) == v)
+        qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
     qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.outcome.text())
     do(window, qtbot, "set", 2, 35)
     said = "set place 2 to 35: committed"
     qtbot.waitUntil(lambda: said in window.news.text())
 
 
-def test_add_compare_and_what_the_boards_refuse(window, qtbot):
+def test_add_compare_and_what_the_nodes_refuse(window, qtbot):
     assert "committed" in do(window, qtbot, "add", 2, 4)
     assert "rejected" in do(window, qtbot, "set if", 2, 30, 7)
     assert "committed" in do(window, qtbot, "set if", 2, 4, 7)
@@ -125,9 +125,9 @@ def test_add_compare_and_what_the_boards_refuse(window, qtbot):
 @pytest.mark.parametrize(
     "node, index, value, field, words",
     [
-        ("x", "0", "1", "node", "board must be a whole number"),
-        ("300", "0", "1", "node", "board 300 is outside 1..223"),
-        ("9", "0", "1", "node", "board 9 has not been heard, only 1, 2, 3, 4, 5"),
+        ("x", "0", "1", "node", "node must be a whole number"),
+        ("300", "0", "1", "node", "node 300 is outside 1..223"),
+        ("9", "0", "1", "node", "node 9 has not been heard, only 1, 2, 3, 4, 5"),
         ("1", "", "1", "place", "place is missing"),
         ("1", "70000", "1", "place", "a number of 0 to 65535"),
         ("1", "0", "4000000000", "value", "does not fit into 32 bits"),
@@ -143,12 +143,12 @@ def test_the_form_explains_what_is_wrong(window, node, index, value, field, word
 def test_names_texts_and_a_full_database(open_window, qtbot):
     with DemoCluster(bytes_max=100, threaded=True) as cluster:
         one = open_window(cluster.port, cluster.key)
-        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.boards)
+        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
         assert do(one, qtbot, "add", "guests", 2).startswith("✓")
         there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "on"}
-        for board in range(5):
-            qtbot.waitUntil(lambda b=board: column(one, b) == there)
+        for node in range(5):
+            qtbot.waitUntil(lambda b=node: column(one, b) == there)
         assert "not a number" in do(one, qtbot, "add", "lamp", 1)
         assert "the database is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
@@ -178,23 +178,21 @@ def test_a_change_with_unknown_outcome_can_be_repeated_and_is_made_once(
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 
 
-def test_roles_and_values_of_a_dead_board(window, qtbot, cluster):
+def test_roles_and_values_of_a_dead_node(window, qtbot, cluster):
     cluster.kill(1)
-    qtbot.waitUntil(lambda: "board 2 leads term 2  ·  4 of 5" in window.state.text())
-    qtbot.waitUntil(lambda: board_fact(window, 1, "role") == "✕ silent")
-    assert board_fact(window, 2, "role") == "♛ leader" and board_fact(window, 3, "term") == "2"
+    qtbot.waitUntil(lambda: "node 2 leads term 2  ·  4 of 5" in window.state.text())
+    qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
+    assert node_fact(window, 2, "role") == "♛ leader" and node_fact(window, 3, "term") == "2"
     do(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "≠ 0")
     cell = window.database.item(0, 0)
     assert cell.background().color().name() == theme.DARK.differs
     assert "has 9" in cell.toolTip()
     cluster.revive(1)
-    qtbot.waitUntil(
-        lambda: "board 1 has restarted" in [event.text for event in window.model.events]
-    )
+    qtbot.waitUntil(lambda: "node 1 has restarted" in [event.text for event in window.model.events])
 
 
-def test_a_change_after_the_leader_was_killed_goes_to_another_board(window, qtbot, cluster):
+def test_a_change_after_the_leader_was_killed_goes_to_another_node(window, qtbot, cluster):
     at = window.picture._points[1].toPoint()
     qtbot.mouseClick(window.picture, Qt.MouseButton.RightButton, pos=at)
     QApplication.activePopupWidget().close()
@@ -222,25 +220,25 @@ def test_another_cluster_is_not_reported_as_a_wrong_key(open_window, qtbot, clus
 
 
 def test_a_wrong_key_is_reported(open_window, qtbot, cluster):
-    one = open_window(cluster.port, b"not the key of the boards.......")
+    one = open_window(cluster.port, b"not the key of the nodes.......")
     qtbot.waitUntil(lambda: "Wrong key" in one.trouble.label.text())
 
 
 @pytest.mark.slow
 def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     def program_fails():
-        window.model.boards[4].complaint = "app.py line 6: OSError"
-        return "Board 4: app.py line 6: OSError" in window.trouble.label.text()
+        window.model.nodes[4].complaint = "app.py line 6: OSError"
+        return "Node 4: app.py line 6: OSError" in window.trouble.label.text()
 
     qtbot.waitUntil(program_fails)
-    window.model.boards[4].complaint = ""
+    window.model.nodes[4].complaint = ""
     qtbot.waitUntil(window.trouble.isHidden)
 
     def lose_frames():
         with cluster.lock:
-            for board in cluster.boards.values():
-                board.driver.codec.count += 1  # as if it had sent a frame that nobody heard
-        return "closer to the boards" in window.trouble.label.text()
+            for node in cluster.nodes.values():
+                node.driver.codec.count += 1  # as if it had sent a frame that nobody heard
+        return "closer to the nodes" in window.trouble.label.text()
 
     qtbot.waitUntil(lose_frames)
     assert window.trouble.isVisible()
@@ -248,7 +246,7 @@ def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     of = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
     batch.add(1, -40, bytes(6), b"\x20\1" + of + bytes(40), 45)
     cluster.inject(bytes(batch.take()))
-    qtbot.waitUntil(lambda: "board 9 speaks version 2" in window.trouble.label.text())
+    qtbot.waitUntil(lambda: "node 9 speaks version 2" in window.trouble.label.text())
 
 
 def simulated_status():
@@ -263,7 +261,7 @@ def test_refused_frames_are_reported_for_five_seconds():
     reported = []
     for second in range(12):
         subscription.refused += second == 3
-        status.tick(SimpleNamespace(boards={}), 1000 * second)
+        status.tick(SimpleNamespace(nodes={}), 1000 * second)
         reported.append(status.trouble())
     assert (
         reported == [""] * 3 + ["The collector refused frames of this PC: slow down"] * 5 + [""] * 4
@@ -272,11 +270,11 @@ def test_refused_frames_are_reported_for_five_seconds():
 
 def test_if_a_demo_loses_frames_the_pc_is_too_busy():
     status, subscription = simulated_status()
-    board = SimpleNamespace(node=1, frames=0, missed=0, complaint="")
+    node = SimpleNamespace(node_id=1, frames=0, missed=0, complaint="")
     for second in range(10):
-        status.tick(SimpleNamespace(boards={1: board}), 1000 * second)
-        board.frames, board.missed, subscription.lost = board.frames + 1, board.missed + 1, second
-    assert "50 % of the boards' frames are lost. This PC is too busy" in status.trouble()
+        status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
+        node.frames, node.missed, subscription.lost = node.frames + 1, node.missed + 1, second
+    assert "50 % of the nodes' frames are lost. This PC is too busy" in status.trouble()
 
 
 def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
@@ -323,7 +321,7 @@ def test_many_frames_at_once_are_not_lost(open_window, qtbot):
         assert window.link.client.frames - frames > 0.8 * len(heard) > 20
 
 
-def test_after_a_delay_the_window_does_not_call_boards_silent(window, qtbot, cluster):
+def test_after_a_delay_the_window_does_not_call_nodes_silent(window, qtbot, cluster):
     count = window.history.count
     cluster.sleep(1.8)
     qtbot.waitUntil(lambda: window.history.count > count + 10)

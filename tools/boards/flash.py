@@ -25,7 +25,7 @@ from raftnow.tools import build
 from raftnow.tools.boards import BoardError, images, provision
 from raftnow.tools.boards.chip import Chip
 from raftnow.tools.boards.firmware import firmware_image
-from raftnow.tools.boards.serial import Board, NotRunning
+from raftnow.tools.boards.serial import NotRunning, SerialBoard
 
 NODE, COLLECTOR = "node", "collector"
 SAVED = "saved"  # beside the cluster file
@@ -104,7 +104,7 @@ class Flash:
         `may_erase`, raises BoardError if that would take the board's data."""
         self._talk.say(port.name, "looking")
         is_saved = False
-        with Board(port.name) as board:
+        with SerialBoard(port.name) as board:
             identity = None
             with contextlib.suppress(NotRunning):
                 identity = provision.look(board)
@@ -258,12 +258,12 @@ class Flash:
         if board is None:
             return
         if len(members) <= 2:
-            text = "this is board %d, and the cluster needs it: the collector has to be another one"
+            text = "this is node %d, and the cluster needs it: the collector has to be another one"
             raise BoardError(text % board.id)
         self._talk.confirm(
-            "This is board %d of the cluster. Should it leave, and become the collector?" % board.id
+            "This is node %d of the cluster. Should it leave, and become the collector?" % board.id
         )
-        text = "board %d leaves: type 'raftnow cluster remove %d' when the collector runs"
+        text = "node %d leaves: type 'raftnow cluster remove %d' when the collector runs"
         self._talk.say(str(self._path), text % (board.id, board.id))
         cluster.boards.remove(board)
         cluster.boards.append(BoardEntry(chip, COLLECTOR, 0))
@@ -276,7 +276,7 @@ class Flash:
             text = "the board at %s cannot send in long range: write rate = 'far' into %s"
             raise BoardError(text % (port.name, self._path))
         if self._role == COLLECTOR and entry.role == NODE:
-            text = "stays board %d of the cluster: to make it the collector, plug in no other board"
+            text = "stays node %d of the cluster: to make it the collector, plug in no other board"
             self._talk.say(port.name, text % entry.id)
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         if entry.role == NODE:
@@ -370,7 +370,7 @@ def destroy(path, talk, ports):
     cluster = Cluster.load(path)
     for port in ports:
         try:
-            with Board(port.name) as board:
+            with SerialBoard(port.name) as board:
                 chip = provision.look(board).chip
                 entry = next((entry for entry in cluster.boards if entry.chip == chip), None)
                 if entry is None:
@@ -388,12 +388,12 @@ def destroy(path, talk, ports):
 
 
 def _awake(port):
-    """The Board at `port`, at its prompt. One that was just started, or that sleeps for most of the
-    time, gets _START_S for that."""
+    """The SerialBoard at `port`, at its prompt. One that was just started, or that sleeps for most
+    of the time, gets _START_S for that."""
     end = time.monotonic() + _START_S
     while True:
         try:
-            board = Board(port.name)
+            board = SerialBoard(port.name)
             try:
                 board.stop()
                 return board
@@ -409,6 +409,6 @@ def _awake(port):
 
 def _console(port):
     """What a board prints that does not start."""
-    with contextlib.suppress(BoardError), Board(port.name) as board:
+    with contextlib.suppress(BoardError), SerialBoard(port.name) as board:
         return "\n".join(board.lines(_CONSOLE_S))
     return ""

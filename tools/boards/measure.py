@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from raftnow.host_ui.client import files
 from raftnow.tools.boards import BoardError, provision
-from raftnow.tools.boards.serial import Board
+from raftnow.tools.boards.serial import SerialBoard
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
 FOLDER = "saved"  # the folder in which 'raftnow flash' saves files, too
@@ -35,7 +35,7 @@ _BEFORE_S = 0.3  # after this time, the other board listens
 def measure_board(port):
     """Measure the board at `port`; returns {what is measured: value}. A value is None if the board
     cannot tell. BoardError if it does not have our firmware."""
-    with Board(port) as board:
+    with SerialBoard(port) as board:
         about = _prepare(board)
         return about | {what: _ask(board, call) for what, call in FIGURES.items()}
 
@@ -44,7 +44,11 @@ def listen(sender, hearer):
     """Send frames from the board at the port `sender` to that at `hearer`, at each rate. Returns
     the same."""
     found = {}
-    with Board(sender) as first, Board(hearer) as second, ThreadPoolExecutor(1) as beside:
+    with (
+        SerialBoard(sender) as first,
+        SerialBoard(hearer) as second,
+        ThreadPoolExecutor(1) as beside,
+    ):
         for board in (first, second):
             _prepare(board)
         for rate in _RATES:

@@ -54,9 +54,9 @@ def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> N
     leader = link.wait_leader(ANSWER_S)
     for node in sorted(waiting, key=lambda node: node == leader):
         try:
-            rolling(link, [_Board(link, node, patch.number)], say)
+            rolling(link, [_RadioTarget(link, node, patch.number)], say)
             if look(link, node) != (patch.number, boards[node].hashes):
-                text = "board %d fails with this, and runs without it: 'raftnow logs' says why"
+                text = "node %d fails with this, and runs without it: 'raftnow logs' says why"
                 raise BoardError(text % node)
         except BoardError:
             link.order(ORDER_PATCH, boards[node].patch, ANSWER_S)  # the other boards do not get it
@@ -64,7 +64,7 @@ def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> N
 
 
 def look(link: Link, node: int) -> Firmware | None:
-    """The Firmware of board `node`; None if it does not answer."""
+    """The Firmware of node `node`; None if it does not answer."""
     told = link.read(node, ANSWER_S, STALE, FIRMWARE).values_as(bytes)
     return (
         Firmware(int.from_bytes(told[:_HASH_SIZE], "little"), told[_HASH_SIZE:]) if told else None
@@ -117,7 +117,7 @@ def needed_at_start(root: Path) -> set[str]:
     return needed
 
 
-class _Board:
+class _RadioTarget:
     """A board for tools.boards.update.rolling."""
 
     def __init__(self, link, node, number):

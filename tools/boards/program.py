@@ -1,4 +1,4 @@
-"""Checks a user's program, packs it, and sends it to the boards by radio."""
+"""Checks a user's program, packs it, and sends it to the nodes by radio."""
 
 import ast
 import hashlib
@@ -25,7 +25,7 @@ MODULES = """
 
 
 class Program(NamedTuple):
-    """`name`: of its file. `image`: all its modules. `number`: boards know it by this."""
+    """`name`: of its file. `image`: all its modules. `number`: nodes know it by this."""
 
     name: str
     image: bytes
@@ -34,7 +34,7 @@ class Program(NamedTuple):
 
 def load(path: Path, is_source: bool = False) -> Program:
     """Load the program in a file, or in a folder of files, of which one has `main`. `is_source`:
-    pack the source, for simulated boards; it must compile for real ones all the same. Raises
+    pack the source, for simulated nodes; it must compile for real ones all the same. Raises
     BoardError, with file and line, if boards could not run it."""
     files = sorted(path.glob("*.py")) if path.is_dir() else [path]
     for file in files:
@@ -59,7 +59,7 @@ def load(path: Path, is_source: bool = False) -> Program:
     program = pack(program.name, {name: sources[name] for name in names})
     size = len(program.image)
     if size > SOURCE_MAX:
-        text = "%s: it has %.1f KB, and simulated boards accept %d KB: leave something out"
+        text = "%s: it has %.1f KB, and simulated nodes accept %d KB: leave something out"
         raise BoardError(text % (program.name, size / 1024, SOURCE_MAX // 1024))
     return program
 
@@ -73,12 +73,12 @@ def pack(name: str, modules: dict[str, bytes]) -> Program:
     return Program(name, image, number_of(hashlib.sha256(image).digest()))
 
 
-def push(link: Link, program: Program, boards: list[int]) -> list[int]:
-    """Send it to these `boards`, which do not run it yet, and return those that have it now. Raises
+def push(link: Link, program: Program, nodes: list[int]) -> list[int]:
+    """Send it to these `nodes`, which do not run it yet, and return those that have it now. Raises
     BoardError if most do not get it."""
-    pushed = Push(link.client, program.number, program.image, boards)
+    pushed = Push(link.client, program.number, program.image, nodes)
     if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
-        text = "the boards did not get the whole program in %d s; nothing has changed: try again"
+        text = "the nodes did not get the whole program in %d s; nothing has changed: try again"
         raise BoardError(text % PUSH_S)
     if pushed.problem:
         raise BoardError("nothing has changed: " + pushed.problem)

@@ -10,7 +10,7 @@ import re
 from typing import NamedTuple
 
 from raftnow.tools.boards import BoardError, partitions, source
-from raftnow.tools.boards.serial import Board
+from raftnow.tools.boards.serial import SerialBoard
 
 CONFIG = "/config.json"
 _PROGRAM, _SOURCE = "/app.mpy", "/app.py"
@@ -82,7 +82,7 @@ class Identity(NamedTuple):
 
 
 def look(board):
-    """The Identity of a tools.boards.serial.Board."""
+    """The Identity of a tools.boards.serial.SerialBoard."""
     try:
         identity = Identity(*json.loads(board.run(_LOOK)))
         if re.fullmatch("[0-9a-f]{12}", identity.chip):
@@ -124,7 +124,7 @@ def program(path):
 def logs(port):
     """{path: text}: what the board at `port` has noted of its crashes. It restarts, and is up again
     when this returns."""
-    with Board(port) as board:
+    with SerialBoard(port) as board:
         there = board.files()
         noted = {path: board.read(path).decode(errors="replace") for path in _LOGS if path in there}
         board.restart()

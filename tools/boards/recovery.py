@@ -1,7 +1,7 @@
-"""Saves a cluster after most of its boards are gone for good.
+"""Saves a cluster after most of its nodes are gone for good.
 
-The board with the newest log goes on alone, as the only member of a new generation of the cluster
-(firmware.membership.recovery). It must be on USB. All other boards then join by themselves.
+The node with the newest log goes on alone, as the only member of a new generation of the cluster
+(firmware.membership.recovery). It must be on USB. All other nodes then join by themselves.
 """
 
 import json
@@ -13,15 +13,15 @@ from raftnow.raft.auth import cluster_hash, title
 from raftnow.raft.message import STALE, STATUS, VOTER
 from raftnow.tools.boards import BoardError
 
-LISTEN_S = 4  # all boards report twice in this time, and any election is over
+LISTEN_S = 4  # all nodes report twice in this time, and any election is over
 LEADER_S = 20
 CONFIG = "/config.json"
 
 
 @dataclass(slots=True)
 class Survivors:
-    """The boards that are left of a cluster without a leader. `logs`: {board: (term, index) of its
-    last entry}. `goes_on`: the board with the newest log (§5.4.1), as (id, incarnation, chip)."""
+    """The nodes that are left of a cluster without a leader. `logs`: {node: (term, index) of its
+    last entry}. `goes_on`: the node with the newest log (§5.4.1), as (id, incarnation, chip)."""
 
     logs: dict[int, tuple[int, int]]
     goes_on: tuple[int, int, int]
@@ -36,15 +36,15 @@ def examine(cluster):
     """Find the `Survivors` of `cluster`. Raises BoardError if it has a leader or could get one, and
     LinkError.
 
-    If no board of its generation is heard, an earlier recovery may have failed halfway: then it
-    looks for boards of older generations.
+    If no node of its generation is heard, an earlier recovery may have failed halfway: then it
+    looks for nodes of older generations.
     """
     for generation in range(cluster.generation, 0, -1):
         found = _examine(replace(cluster, generation=generation))
         if found is not None:
             return found
     raise BoardError(
-        "no board answers: switch on those that are left, near the collector, and try again"
+        "no node answers: switch on those that are left, near the collector, and try again"
     )
 
 
@@ -59,21 +59,21 @@ def _examine(cluster):
     with Link.to(cluster, take) as link:
         link.run(lambda: link.leader() is not None, LISTEN_S)
         if link.leader() is not None:
-            text = "board %d is the leader, so there is nothing to recover: run 'raftnow status'"
+            text = "node %d is the leader, so there is nothing to recover: run 'raftnow status'"
             raise BoardError(text % link.leader())
         if not logs:
             return None
         newest = max(logs, key=lambda node: (logs[node], -node))
         members = link.read(newest, LISTEN_S, STALE, MEMBERS).values_as(tuple)
     if members is None:
-        raise BoardError("board %d does not answer any more: try again" % newest)
+        raise BoardError("node %d does not answer any more: try again" % newest)
     voters = [member for member, _, role, _ in members if role == VOTER]
     heard = [node for node in voters if node in logs]
     if len(heard) > len(voters) // 2:
         text = "%d of %d voters answer, enough for a leader: wait, or move them nearer together"
         raise BoardError(text % (len(heard), len(voters)))
     if not logs[newest][1]:
-        raise BoardError("the boards that are left have no data: make a new cluster")
+        raise BoardError("the nodes that are left have no data: make a new cluster")
     goes_on = next((m[0], m[1], m[3]) for m in members if m[0] == newest)
     return Survivors(logs, goes_on, voters)
 
@@ -83,14 +83,14 @@ def warnings(found):
     node = found.goes_on[0]
     term, index = found.logs[node]
     others = ", ".join(str(n) for n in found.missing)
-    yield "of the boards that are left, board %d has the newest data: entry %d of term %d" % (
+    yield "of the nodes that are left, node %d has the newest data: entry %d of term %d" % (
         node,
         index,
         term,
     )
-    yield "changes that only boards %s have are lost for ever" % others
-    yield "if boards %s come back, they delete their data, and join as new boards" % others
-    yield "until two other boards have joined and can vote, everything depends on board %d" % node
+    yield "changes that only nodes %s have are lost for ever" % others
+    yield "if nodes %s come back, they delete their data, and join as new nodes" % others
+    yield "until two other nodes have joined and can vote, everything depends on node %d" % node
 
 
 def next_generation(cluster):
@@ -112,7 +112,7 @@ def recover(cluster, path, found, board):
     member, incarnation, chip = found.goes_on
     config = json.loads(board.read(CONFIG))
     if config.get("id") != member or config.get("cluster") != cluster.name:
-        text = "this is board %s of cluster %s: connect board %d, which has the newest data"
+        text = "this is node %s of cluster %s: connect node %d, which has the newest data"
         raise BoardError(text % (config.get("id"), config.get("cluster"), member))
     fresh = replace(cluster, generation=next_generation(cluster))
     fresh.save(path)

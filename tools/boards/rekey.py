@@ -91,14 +91,14 @@ def _wait_for_all(cluster, say):
     nodes = {board.id for board in cluster.boards if board.role == NODE}
     try:
         with Link.to(cluster) as link:
-            link.run(lambda: nodes <= link.client.boards.keys(), BACK_S)
-            silent = nodes - link.client.boards.keys()
+            link.run(lambda: nodes <= link.client.nodes.keys(), BACK_S)
+            silent = nodes - link.client.nodes.keys()
     except LinkError:
         text = "all boards have the new key. %s; then run 'raftnow status'"
         say(text % _REACHED_AGAIN[cluster.link])
         return
     if silent:
-        text = "boards %s do not answer yet: they change to the new key when they hear the others"
+        text = "nodes %s do not answer yet: they change to the new key when they hear the others"
         say(text % ", ".join(map(str, sorted(silent))))
     else:
         say("all boards use the new key now, and refuse the old one")

@@ -1,6 +1,6 @@
 """One board that runs MicroPython, at its serial port: files, code, restarts, what it prints.
 
-    with Board("/dev/ttyUSB0") as board:
+    with SerialBoard("/dev/ttyUSB0") as board:
         print(board.read("/crash.log").decode())
 
 mpremote does the talking. A virtual board has such a port too:
@@ -8,7 +8,7 @@ mpremote does the talking. A virtual board has such a port too:
     with VirtualBoards("build/virtual/mine") as boards:
         boards.add("node1", config, files=start_files(), modules=modules())
         boards.start("node1")
-        with Board(boards.port("node1")) as board:
+        with SerialBoard(boards.port("node1")) as board:
             print(board.files())
 """
 
@@ -55,7 +55,7 @@ def _give_up(said=b"", **_):
 transport_serial.__dict__["print"] = _give_up  # hides the built-in function in that module
 
 
-class Board:
+class SerialBoard:
     """The board at `port`, from now on only ours.
 
     To look at files or run code, the firmware is stopped; leaving the `with` block starts it again.

@@ -46,9 +46,9 @@ def rolling(link: Link, boards, say):
         if board.node == leader:
             able += [node for node in voters if node != leader]
         if board.node in (leader, None) and leader not in done and able:
-            say("board %d takes over from board %d" % (able[0], leader))
+            say("node %d takes over from node %d" % (able[0], leader))
             link.transfer(able[0], LEADER_S)
-        boots = {node: seen.boot for node, seen in link.client.boards.items()}
+        boots = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()
         waiting.remove(board)
@@ -56,9 +56,9 @@ def rolling(link: Link, boards, say):
             say("the collector restarts")
             link.wait_leader(BACK_S)
             continue
-        say("board %d restarts" % node)
+        say("node %d restarts" % node)
         _wait_for(link, node, boots.get(node), committed)
-        say("board %d is back, and has all that was committed" % node)
+        say("node %d is back, and has all that was committed" % node)
         done.append(node)
 
 
@@ -67,26 +67,26 @@ def _check(link, voters):
 
     def silent():
         now_ms = link.now_ms()
-        boards = link.client.boards
+        boards = link.client.nodes
         return [n for n in voters if n not in boards or now_ms - boards[n].heard_ms > HEARD_MS]
 
     if not link.run(lambda: not silent(), READ_S):
-        text = "board %d is silent, and the others must restart: switch it on, or remove it first"
+        text = "node %d is silent, and the others must restart: switch it on, or remove it first"
         raise BoardError(text % silent()[0])
 
 
 def _wait_for(link, node, before, committed):
-    """Wait until board `node` has restarted, and has all entries up to index `committed`. `before`:
+    """Wait until node `node` has restarted, and has all entries up to index `committed`. `before`:
     its number of starts before."""
 
     def is_back():
-        seen = link.client.boards.get(node)
+        seen = link.client.nodes.get(node)
         if seen is None or seen.database is None or seen.database[0] < committed:
             return False
         return before is None or seen.boot > before
 
     if not link.run(is_back, BACK_S):
         raise BoardError(
-            "board %d did not come back within %d s, and the boards after it were left alone:"
+            "node %d did not come back within %d s, and the boards after it were left alone:"
             " 'raftnow logs' says more; then start this again" % (node, BACK_S)
         )

@@ -24,13 +24,13 @@ from raftnow.tools.cli.common import (
 
 group = typer.Typer()
 members = typer.Typer(no_args_is_help=True)
-Board = Annotated[int, typer.Argument(help="The number of a board.")]
+NodeId = Annotated[int, typer.Argument(help="The number of a node.")]
 ORDER_S = 10
 
 
 @group.command()
 def status(cluster: ClusterFile = "", as_json: Json = False):
-    """Show how the boards are, what is wrong, and what to do.
+    """Show how the nodes are, what is wrong, and what to do.
 
     The exit code is 0 if all is well, 3 if the cluster works but something
     is wrong, and 1 if no value can be changed now.
@@ -48,7 +48,7 @@ def radio(
     seconds: Annotated[float, typer.Option(min=1, help="Listen for this many seconds.")] = 10,
     as_json: Json = False,
 ):
-    """Show how well the boards hear each other, and what to do."""
+    """Show how well the nodes hear each other, and what to do."""
     from raftnow.tools.boards import radio as radios
 
     found = radios.listen(Cluster.load(cluster), seconds)
@@ -56,14 +56,14 @@ def radio(
 
 
 @group.command()
-def transfer(board: Board, cluster: ClusterFile = ""):
-    """Make another board the leader."""
+def transfer(node: NodeId, cluster: ClusterFile = ""):
+    """Make another node the leader."""
     with connect(cluster) as link:
         try:
-            link.transfer(board, ORDER_S)
+            link.transfer(node, ORDER_S)
         except ValueError as error:
             fail(error)
-    say("board %d leads" % board)
+    say("node %d leads" % node)
 
 
 def order(what, about, cluster):
@@ -77,9 +77,9 @@ def order(what, about, cluster):
 
 
 @members.command()
-def remove(board: Board, cluster: ClusterFile = ""):
-    """Remove a board that is gone for good. If it comes back, it joins again."""
-    order(ORDER_REMOVE, board, cluster)
+def remove(node: NodeId, cluster: ClusterFile = ""):
+    """Remove a node that is gone for good. If it comes back, it joins again."""
+    order(ORDER_REMOVE, node, cluster)
 
 
 @members.command()
@@ -87,7 +87,7 @@ def move(
     channel: Annotated[int, typer.Argument(min=1, max=13, help="The new channel, 1 to 13.")],
     cluster: ClusterFile = "",
 ):
-    """Move all boards and collectors to another radio channel."""
+    """Move all nodes and collectors to another radio channel."""
     order(ORDER_MOVE, channel, cluster)
 
 
@@ -97,7 +97,7 @@ def recover(
     cluster: ClusterFile = "",
     yes: Yes = False,
 ):
-    """Go on with the boards that are left when most are gone for good.
+    """Go on with the nodes that are left when most are gone for good.
 
     It first shows what may be lost, and asks. Connect the board with the newest
     data by USB. All others join by themselves.
@@ -109,11 +109,11 @@ def recover(
     for text in recovery.warnings(found):
         progress(text)
     chosen = ports.choose(port, False, cluster)[0]
-    question = "Are the others gone for good, and should board %d go on without them?"
+    question = "Are the others gone for good, and should node %d go on without them?"
     Talk(yes).confirm(question % found.goes_on[0])
-    with serial.Board(chosen.name) as board:
+    with serial.SerialBoard(chosen.name) as board:
         fresh = recovery.recover(loaded, cluster, found, board)
-    progress("board %d leads generation %d of the cluster" % (found.goes_on[0], fresh.generation))
+    progress("node %d leads generation %d of the cluster" % (found.goes_on[0], fresh.generation))
 
 
 @members.command()
@@ -121,7 +121,7 @@ def rekey(
     port: Ports = None,
     lost: Annotated[
         list[int] | None,
-        typer.Option(help="The number of a board that is gone for good. Repeat it for more."),
+        typer.Option(help="The number of a node that is gone for good. Repeat it for more."),
     ] = None,
     cluster: ClusterFile = "",
 ):
@@ -165,7 +165,7 @@ def destroy(
         pathlib.Path(cluster).unlink()
     elif left:
         fail(
-            "boards %s still remember it: plug them in and run this again, or add --lost"
+            "nodes %s still remember it: plug them in and run this again, or add --lost"
             % _list(left)
         )
 
@@ -175,4 +175,4 @@ def _list(boards):
     return ", ".join(str(board.id or "the collector") for board in boards)
 
 
-group.add_typer(members, name="cluster", help="Change the cluster's boards, channel or key.")
+group.add_typer(members, name="cluster", help="Change the cluster's nodes, channel or key.")

@@ -32,45 +32,45 @@ def get(
     place: Annotated[
         str, typer.Argument(help="The name or number of a place. Without it, you see all.")
     ] = "",
-    board: Annotated[
-        int, typer.Option(help="Ask this board for the newest values. It asks the leader.")
+    node: Annotated[
+        int, typer.Option(help="Ask this node for the newest values. It asks the leader.")
     ] = 0,
     as_json: Json = False,
     cluster: ClusterFile = "",
 ):
-    """Show the values that each board has."""
+    """Show the values that each node has."""
     with connect(cluster) as link:
         try:
             wanted = read_place(place) if place else None
-            if board:
+            if node:
                 link.wait_leader(ANSWER_S)
-                reading = link.read(board, ANSWER_S)
+                reading = link.read(node, ANSWER_S)
                 database = reading.values_as(dict)
                 if database is None:
                     fail(reading.reason)
-                held = {board: (reading.applied_index, database)}
+                held = {node: (reading.applied_index, database)}
             else:
-                nodes = set(Cluster.load(cluster).nodes)
-                link.run(lambda: nodes <= set(link.databases()), ANSWER_S / 2)
+                node_ids = set(Cluster.load(cluster).nodes)
+                link.run(lambda: node_ids <= set(link.databases()), ANSWER_S / 2)
                 held = link.databases()
                 if not held:
-                    fail(link.trouble() or "no board answers: 'raftnow status' says what to do")
+                    fail(link.trouble() or "no node answers: 'raftnow status' says what to do")
         except ValueError as error:
             fail(error)
         leader = link.leader()
     if as_json:
-        boards = {
-            node: {"applied_index": applied}
+        nodes = {
+            node_id: {"applied_index": applied}
             | ({"value": values.get(wanted)} if place else {"values": values})
-            for node, (applied, values) in held.items()
+            for node_id, (applied, values) in held.items()
         }
-        say(json.dumps({"leader": leader, "boards": boards}))
+        say(json.dumps({"leader": leader, "nodes": nodes}))
         return
     columns = [values for _, values in held.values()]
     if wanted is not None and not any(wanted in column for column in columns):
         fail("there is no %s: 'raftnow get' shows all places" % place_text(wanted))
     places = [wanted] if place else dict.fromkeys(one for column in columns for one in column)
-    rows = [["", *("board %d" % node for node in held)]]
+    rows = [["", *("node %d" % node_id for node_id in held)]]
     for one in places:
         values = [value_text(column[one]) if one in column else "-" for column in columns]
         rows.append([printable(str(one)), *values])
@@ -87,7 +87,7 @@ def set_value(
     ] = None,
     cluster: ClusterFile = "",
 ):
-    """Set a value, on all boards."""
+    """Set a value, on all nodes."""
     if only_if is None:
         change(cluster, "set", place, value)
     change(cluster, "cas", place, only_if, value)
@@ -148,7 +148,7 @@ def restore(
 ):
     """Restore a backup. Shows the differences and asks first.
 
-    The boards keep working. You can stop this and run it again at any time.
+    The nodes keep working. You can stop this and run it again at any time.
     """
     wanted = backups.load(file)
     with connect(cluster) as link:

@@ -6,7 +6,7 @@ import typer
 
 from raftnow.host_ui.client.faults import KINDS, POWER, FaultError, FaultInjector, parse
 from raftnow.host_ui.client.printing import say
-from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.tools.cli.common import ClusterFile, connect, fail
 
 group = typer.Typer()
@@ -20,32 +20,32 @@ def fault(
 ):
     """Cause a fault, and see what the cluster does.
 
-    mute 3                 nobody hears board 3
-    deafen 3               board 3 hears nobody
-    cut 1 to 3             board 3 does not hear board 1
+    mute 3                 nobody hears node 3
+    deafen 3               node 3 hears nobody
+    cut 1 to 3             node 3 does not hear node 1
     partition 1 2 / 3 4 5  the two groups do not hear each other
-    pause 3                board 3 stands still for two seconds
-    reboot 3               board 3 restarts
+    pause 3                node 3 stands still for two seconds
+    reboot 3               node 3 restarts
     step-down leader       the leader becomes a follower
-    time-out 3             board 3 asks for votes
-    transfer 3             board 3 becomes the leader
-    remove 3, add 3        board 3 loses its vote, or gets one
-    kill 3, start 3        in the demo: switch board 3 off or on
+    time-out 3             node 3 asks for votes
+    transfer 3             node 3 becomes the leader
+    remove 3, add 3        node 3 loses its vote, or gets one
+    kill 3, start 3        in the demo: switch node 3 off or on
     heal                   end all faults
 
     You can write 'leader' instead of a number. Most faults end after a
     minute, or when you say: mute 3 for 10 s.
     """
     with connect(cluster) as link:
-        simulated = SimulatedBoards(link)
-        link.run(lambda: simulated or link.client.boards, WAIT_S)
+        simulated = SimulationControl(link)
+        link.run(lambda: simulated or link.client.nodes, WAIT_S)
         injector = FaultInjector(link.client, simulated)
         try:
             leader = link.wait_leader(WAIT_S) if "leader" in words else 0
             wanted = parse(" ".join(str(leader) if word == "leader" else word for word in words))
             if wanted.kind not in POWER:
-                link.wait_board(WAIT_S)
-                link.run(lambda: False, 0.3)  # until the other boards are heard, too
+                link.wait_node(WAIT_S)
+                link.run(lambda: False, 0.3)  # until the other nodes are heard, too
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
             fail(error)

@@ -17,13 +17,13 @@ from raftnow.host_ui.client.printing import say
 
 # `raftnow` without a command shows these examples.
 FIRST = {
-    "raftnow demo": "try it without hardware: five boards in a window",
+    "raftnow demo": "try it without hardware: five nodes in a window",
     "raftnow flash --all": "make a cluster of the boards on USB",
-    "raftnow status": "see how the boards are, and what to do",
-    "raftnow set lamp 1": "set the value lamp to 1, on all boards",
+    "raftnow status": "see how the nodes are, and what to do",
+    "raftnow set lamp 1": "set the value lamp to 1, on all nodes",
     "raftnow get": "show all values",
-    "raftnow app push lamp.py": "run your program on all boards",
-    "raftnow fault kill leader": "in the demo: another board takes over",
+    "raftnow app push lamp.py": "run your program on all nodes",
+    "raftnow fault kill leader": "in the demo: another node takes over",
 }
 # {heading in --help: {command: its module in this package}}. A module is imported only when one of
 # its commands is used.

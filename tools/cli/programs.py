@@ -1,4 +1,4 @@
-"""Commands for the program that all boards run: docs/your-program.md."""
+"""Commands for the program that all nodes run: docs/your-program.md."""
 
 import json
 from pathlib import Path
@@ -21,12 +21,12 @@ app = typer.Typer()
 group.add_typer(app, name="app")
 ANSWER_S = 10
 FAILS_S = 4  # most mistakes of a new program show within this time
-LOOKS = 3  # so often we wait for FAILS_S: then boards that crashed are back
+LOOKS = 3  # so often we wait for FAILS_S: then nodes that crashed are back
 
 
 @app.callback(invoke_without_command=True)
 def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = False):
-    """Show or change the program that all boards run.
+    """Show or change the program that all nodes run.
 
     Without a command, it shows which program runs, for how long, and its errors.
     """
@@ -35,11 +35,11 @@ def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = Fals
     with connect(cluster) as link:
         found = look(link, link.present())
     if as_json:
-        boards = {
+        nodes = {
             node: told and {"program": told.name, "since_s": told.since_s, "error": told.complaint}
             for node, told in found.items()
         }
-        say(json.dumps(boards))
+        say(json.dumps(nodes))
     else:
         say("\n".join(lines(found)))
 
@@ -51,13 +51,13 @@ def push(
     ],
     cluster: ClusterFile = "",
 ):
-    """Run a program on all boards. They get it by radio, and start it together."""
+    """Run a program on all nodes. They get it by radio, and start it together."""
     with connect(cluster) as link:
         members = link.present()
         firmware = look_at_firmware(link, link.wait_leader(ANSWER_S))
         program = load(file, is_source=firmware is not None and not firmware.hashes)
         size_kb = len(program.image) / 1024
-        progress("%s: %.1f KB for %d boards" % (program.name, size_kb, len(members)))
+        progress("%s: %.1f KB for %d nodes" % (program.name, size_kb, len(members)))
         holders = send(link, program, list(members))
         change(link, members, holders, program.number)
 
@@ -117,11 +117,11 @@ def _fail_as_replaced(found: dict[int, Running | None], number: int) -> None:
     if not any(errors.values()):
         fail("the nodes run another app, and report no error of this one: try again")
     say("\n".join(complaint_texts(errors)))
-    fail("it fails on most boards, so all boards went back to the previous program")
+    fail("it fails on most nodes, so all nodes went back to the previous program")
 
 
 def look(link: Link, members: list[int]) -> dict[int, Running | None]:
-    """{id: which program the board runs, and its errors}; None if the board does not answer."""
+    """{id: which program the node runs, and its errors}; None if the node does not answer."""
     readings = [link.client.read(node, link.now_ms(), STALE, PROGRAM) for node in members]
     link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)
     return {reading.node: reading.values_as(Running) for reading in readings}
@@ -130,9 +130,9 @@ def look(link: Link, members: list[int]) -> dict[int, Running | None]:
 def lines(found):
     for node, told in found.items():
         if told is None:
-            yield "board %d  does not answer" % node
+            yield "node %d  does not answer" % node
             continue
         minutes, seconds = divmod(told.since_s, 60)
         name = told.name or "no program"
-        yield "board %d  %s  for %d min %d s" % (node, name, minutes, seconds)
+        yield "node %d  %s  for %d min %d s" % (node, name, minutes, seconds)
     yield from complaint_texts({node: told and told.complaint for node, told in found.items()})

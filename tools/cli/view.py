@@ -26,23 +26,23 @@ Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each ev
 
 @group.command()
 def demo(
-    boards: Annotated[int, typer.Option(min=1, max=20, help="The number of boards.")] = 5,
+    nodes: Annotated[int, typer.Option(min=1, max=20, help="The number of nodes.")] = 5,
     port: Annotated[int, typer.Option(help="The UDP port; 0: any free port.")] = 5310,
     seconds: Annotated[float, typer.Option(help="End after this many seconds; 0: never.")] = 0,
     app: Annotated[
         pathlib.Path | None,
-        typer.Option("--app", exists=True, dir_okay=False, help="Your program, for all boards."),
+        typer.Option("--app", exists=True, dir_okay=False, help="Your program, for all nodes."),
     ] = None,
     seed: Annotated[
         int,
-        typer.Option(min=0, help="With the same number, the same boards lead; 0: any boards."),
+        typer.Option(min=0, help="With the same number, the same nodes lead; 0: any nodes."),
     ] = 0,
     broker: Annotated[
-        str, typer.Option(help="Connect the boards with this broker: user:password@address.")
+        str, typer.Option(help="Connect the nodes with this broker: user:password@address.")
     ] = "",
     plain: Plain = False,
     bug: Annotated[
-        str, typer.Option(help="For lessons: board 3 has this bug, for example double-vote.")
+        str, typer.Option(help="For lessons: node 3 has this bug, for example double-vote.")
     ] = "",
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
@@ -62,13 +62,13 @@ def demo(
     program = {app.stem: app.read_bytes()} if app else {}
     viewer = None if plain else import_viewer()
     home = home_at(broker) if broker else {}
-    with make(nodes=boards, port=port, program=program, seed=seed or None, home=home) as running:
+    with make(nodes=nodes, port=port, program=program, seed=seed or None, home=home) as running:
         cluster = running.cluster
-        progress("%d simulated boards are running, at UDP port %d" % (boards, cluster.port))
+        progress("%d simulated nodes are running, at UDP port %d" % (nodes, cluster.port))
         raftnow = "raftnow" if shutil.which("raftnow") else sys.argv[0]
         progress("in another terminal, you can type: %s set lamp 1" % raftnow)
         if isinstance(running, BrokenDemo):
-            progress("board 3 has a bug: it %s" % running.bug.says)
+            progress("node 3 has a bug: it %s" % running.bug.says)
         if viewer is None:
             show(cluster, seconds, plain)
             return

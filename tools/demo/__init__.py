@@ -1,13 +1,13 @@
-"""The demo: simulated boards in real time, on any computer.
+"""The demo: simulated nodes in real time, on any computer.
 
 demo.py            runs them in a thread, at a UDP port; only this file has threads and sockets
 running_demo.py    tells other commands whether a demo runs, and where
-world.py           the boards of the simulator, with a clock that follows the real one
-collector.py       connects the boards with PCs, and passes on clicks: buttons, power, speed
-programs.py        runs the user's program on each board
+world.py           the nodes of the simulator, with a clock that follows the real one
+collector.py       connects the nodes with PCs, and passes on clicks: buttons, power, speed
+programs.py        runs the user's program on each node
 program_output.py  shows what these programs print
 fake_chip.py       the modules and pins that a program finds; fakes/ has `machine` and others
 home.py            Wi-Fi and the MQTT broker of a home
-bugs.py            a board with a bug, for lessons
+bugs.py            a node with a bug, for lessons
 browser_demo.py    all of this in a browser; browser_aes.py has its AES
 """

@@ -1,4 +1,4 @@
-"""The demo in a browser: boards, collector and viewer in one thread, without sockets.
+"""The demo in a browser: nodes, collector and viewer in one thread, without sockets.
 
 host_ui/page/worker.js loads AES first (browser_aes.py), and then calls `BrowserDemo.turn` again and
 again.
@@ -19,7 +19,7 @@ from raftnow.tools.demo.program_output import ProgramOutput
 from raftnow.tools.demo.programs import TURN_MS
 from raftnow.tools.demo.world import LiveWorld
 
-BOARDS = 5
+NODES = 5
 SEED = 7  # with a fixed seed, the whole class sees the same first leader
 PICTURE_S = 0.04
 EXAMPLES = ("lamp", "rainbow", "blink", "buzzer", "thermostat")
@@ -48,11 +48,11 @@ class End:
 
 
 class BrowserDemo:
-    """Simulated boards, and the data for the page that shows them."""
+    """Simulated nodes, and the data for the page that shows them."""
 
     def __init__(self) -> None:
         self._printed: list[str] = []
-        self.cluster = Cluster.create("demo", range(1, BOARDS + 1), faults=True)
+        self.cluster = Cluster.create("demo", range(1, NODES + 1), faults=True)
         self._output = ProgramOutput(self.cluster.nodes, self._printed.append)
         self.world = LiveWorld(self.cluster, SEED, self._output.say)
         cable: list[End] = []
@@ -70,7 +70,7 @@ class BrowserDemo:
         return json.dumps({"name": "", "lessons": LESSONS, "examples": examples})
 
     def turn(self) -> str:
-        """Let time pass; returns the state of the boards as JSON, or "" if it is too early for
+        """Let time pass; returns the state of the nodes as JSON, or "" if it is too early for
         that."""
         now_s = time.monotonic()
         self.world.go_on(now_s)

@@ -1,4 +1,4 @@
-"""The demo with a broken board, for lessons. Its firmware has a bug that other systems once had.
+"""The demo with a broken node, for lessons. Its firmware has a bug that other systems once had.
 Faults that make the bug visible happen again and again."""
 
 import contextlib
@@ -11,13 +11,13 @@ from pathlib import Path
 from types import ModuleType
 
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.simulated import SimulatedBoards
+from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.tools.demo import world
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.sim.mutants import MutatedSources, read_catalogue
 
-BOARD = 3  # the broken one
+NODE = 3  # the broken one
 CALM_S = 3  # the cluster works for this long before each try
 BURST = 14  # changes that a client sends without waiting
 WAIT_S = 10
@@ -29,9 +29,9 @@ SOON = {"election_min_ms": 150, "election_max_ms": 160}  # it stands for electio
 
 @dataclass(frozen=True)
 class Bug:
-    """`says`: what the board does wrong. `property`: the rule of Raft that this breaks. `mutants`:
+    """`says`: what the node does wrong. `property`: the rule of Raft that this breaks. `mutants`:
     the changes to the firmware, by their names in bugs.txt. `show(scene)` causes faults
-    that make the bug visible. `settings`: of the board."""
+    that make the bug visible. `settings`: of the node."""
 
     says: str
     property: str
@@ -39,14 +39,14 @@ class Bug:
     show: Callable
     settings: dict = field(default_factory=dict)
 
-    def board_class(self):
-        """The class of a board with this bug."""
+    def node_class(self):
+        """The class of a node with this bug."""
         texts = {}
         for mutant in read_catalogue(MUTANTS):
             if mutant.name in self.mutants:
                 texts.update(mutant.texts())
         with _separate_imports(texts):
-            return importlib.import_module(world.__name__).LiveBoard
+            return importlib.import_module(world.__name__).LiveNode
 
 
 @contextlib.contextmanager
@@ -73,11 +73,11 @@ def _unload() -> dict[str, ModuleType]:
 
 
 class Scene:
-    """What a bug's `show` can do to the boards of `cluster`; `link` is a client."""
+    """What a bug's `show` can do to the nodes of `cluster`; `link` is a client."""
 
     def __init__(self, cluster, link, ended):
         self.cluster = cluster
-        self.simulated = SimulatedBoards(link)
+        self.simulated = SimulationControl(link)
         self.nodes = cluster.nodes
         self.link = link
         self._ended = ended
@@ -86,20 +86,20 @@ class Scene:
         self.link.run(self._ended.is_set, seconds)
 
     def other_leader(self):
-        """Let a board lead that is not the broken one, and return it."""
+        """Let a node lead that is not the broken one, and return it."""
         leader = self.link.wait_leader(WAIT_S)
-        if leader == BOARD:  # with its bug, it may never hand over
-            self.simulated.kill(BOARD)
-            leader = self.link.wait_leader(WAIT_S, other_than=BOARD)
-            self.simulated.start(BOARD)
-        self.pause(0.5)  # until the viewer has asked all boards for their state
+        if leader == NODE:  # with its bug, it may never hand over
+            self.simulated.kill(NODE)
+            leader = self.link.wait_leader(WAIT_S, other_than=NODE)
+            self.simulated.start(NODE)
+        self.pause(0.5)  # until the viewer has asked all nodes for their state
         return leader
 
     def elected_leader(self):
-        """Let another board lead that has the vote of the broken one, and return it. When it is
-        elected, so few boards have power that it needs that vote."""
+        """Let another node lead that has the vote of the broken one, and return it. When it is
+        elected, so few nodes have power that it needs that vote."""
         leader = self.other_leader()
-        successor, *others = (node for node in self.nodes if node not in (BOARD, leader))
+        successor, *others = (node for node in self.nodes if node not in (NODE, leader))
         off = others[: (len(self.nodes) - 1) // 2]
         for node in off:
             self.simulated.kill(node)
@@ -112,22 +112,20 @@ class Scene:
         self.link.set(node, 0, value, WAIT_S)
 
     def repair(self):
-        """End whatever an earlier try has left: split groups, and boards without power."""
+        """End whatever an earlier try has left: split groups, and nodes without power."""
         self.simulated.heal()
         state = self.simulated.state
-        for node in (
-            [node for node, parts in state.boards.items() if parts is None] if state else []
-        ):
+        for node in [node for node, parts in state.nodes.items() if parts is None] if state else []:
             self.simulated.start(node)
 
     def restart(self):
-        """Switch the broken board off and on."""
-        self.simulated.kill(BOARD)
-        self.simulated.start(BOARD)
+        """Switch the broken node off and on."""
+        self.simulated.kill(NODE)
+        self.simulated.start(NODE)
 
     def halves(self, leader):
-        """The boards without the bug, in two groups, the one with `leader` first."""
-        others = [node for node in self.nodes if node not in (BOARD, leader)]
+        """The nodes without the bug, in two groups, the one with `leader` first."""
+        others = [node for node in self.nodes if node not in (NODE, leader)]
         half = (len(self.nodes) - 1) // 2
         return [leader] + others[: half - 1], others[half - 1 :]
 
@@ -142,54 +140,54 @@ def _leader_dies(scene):
 
 def _reboots(scene):
     scene.elected_leader()
-    scene.pause(2.5)  # the viewer asks each board for its state every two seconds
+    scene.pause(2.5)  # the viewer asks each node for its state every two seconds
     scene.restart()
 
 
 def _loses_a_write(scene):
-    """The broken board and a majority get a write. It restarts, and then forms a majority with the
-    boards that never got the write."""
+    """The broken node and a majority get a write. It restarts, and then forms a majority with the
+    nodes that never got the write."""
     leader = scene.other_leader()
     with_it, without = scene.halves(leader)
-    scene.simulated.part([with_it + [BOARD], without])
+    scene.simulated.part([with_it + [NODE], without])
     scene.write(leader, 34)
     scene.restart()
-    scene.simulated.part([with_it, without + [BOARD]])
+    scene.simulated.part([with_it, without + [NODE]])
     scene.link.wait_leader(WAIT_S, other_than=leader)
     scene.pause(1)
 
 
 def _inherits_much(scene):
-    """The leader hears only the broken board. It appends more entries than fit into a frame, and is
-    cut off. Now only the broken board can get a majority, so it leads next. It sends its old
+    """The leader hears only the broken node. It appends more entries than fit into a frame, and is
+    cut off. Now only the broken node can get a majority, so it leads next. It sends its old
     entries to the others, frame by frame."""
     leader = scene.other_leader()
-    others = [node for node in scene.nodes if node not in (leader, BOARD)]
+    others = [node for node in scene.nodes if node not in (leader, NODE)]
     with contextlib.ExitStack() as stack:
         links = [stack.enter_context(Link.to(scene.cluster)) for _ in range(2)]
         for link in links:
             link.wait_leader(WAIT_S)
             link.set(leader, 0, 1, WAIT_S)  # this opens its session
-        scene.simulated.part([[leader, BOARD], *([other] for other in others)])
+        scene.simulated.part([[leader, NODE], *([other] for other in others)])
         for _ in range(BURST):
             for link in links:
                 link.client.set(leader, 0, "a long text" * 9, link.now_ms())
                 link.flush()
         scene.pause(0.15)  # not longer, or the leader notices that it has no majority
-        scene.simulated.part([[leader], [BOARD, *others[1:]]])
+        scene.simulated.part([[leader], [NODE, *others[1:]]])
         scene.link.wait_leader(WAIT_S, other_than=leader)
         scene.pause(1)
 
 
 def _answers_alone(scene):
-    """The broken board leads, and is cut off together with one follower. The others elect a new
+    """The broken node leads, and is cut off together with one follower. The others elect a new
     leader, which writes. Then a client reads through the follower that was cut off."""
-    if scene.link.wait_leader(WAIT_S) != BOARD:
-        scene.link.transfer(BOARD, WAIT_S)
-    follower, *others = (node for node in scene.nodes if node != BOARD)
-    scene.write(BOARD, 34)
-    scene.simulated.part([[BOARD, follower], others])
-    scene.write(scene.link.wait_leader(WAIT_S, other_than=BOARD), 35)
+    if scene.link.wait_leader(WAIT_S) != NODE:
+        scene.link.transfer(NODE, WAIT_S)
+    follower, *others = (node for node in scene.nodes if node != NODE)
+    scene.write(NODE, 34)
+    scene.simulated.part([[NODE, follower], others])
+    scene.write(scene.link.wait_leader(WAIT_S, other_than=NODE), 35)
     scene.link.read(follower, 1)
 
 
@@ -199,7 +197,7 @@ def _writes(scene):
 
 BUGS = {
     "double-vote": Bug(
-        "stands for election in a term in which it has voted for another board",
+        "stands for election in a term in which it has voted for another node",
         "one vote per term",
         ("stands in a term in which it has voted for another",),
         _leader_dies,
@@ -241,13 +239,13 @@ BUGS = {
 
 
 class BrokenDemo(Demo):
-    """A Demo in which board BOARD has the bug with the name `bug`, and shows it again and again."""
+    """A Demo in which node NODE has the bug with the name `bug`, and shows it again and again."""
 
     def __init__(self, bug: str, nodes: int = 5, **options):
         if nodes < 5:
-            raise DemoError("a bug needs five boards or more, not %d: use --boards 5" % nodes)
+            raise DemoError("a bug needs five nodes or more, not %d: use --nodes 5" % nodes)
         self.bug = BUGS[bug]
-        special = {BOARD: (self.bug.board_class(), self.bug.settings)}
+        special = {NODE: (self.bug.node_class(), self.bug.settings)}
         super().__init__(nodes, special=special, **options)
         self._shown = threading.Event()
         self._showing = threading.Thread(target=self._show, daemon=True)

@@ -1,4 +1,4 @@
-"""The collector of the demo: the firmware's own, which also passes on what people do to boards."""
+"""The collector of the demo: the firmware's own, which also passes on what people do to nodes."""
 
 import json
 import os
@@ -11,7 +11,7 @@ from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.demo.world import LiveWorld
 
-_RSSI = -50  # dBm: the boards lie around the collector
+_RSSI = -50  # dBm: the nodes lie around the collector
 _TICKS_MAX = 0x3FFFFFFF
 _WAITING_MAX = 1000  # frames that wait until the collector runs again
 _ACTIONS = ("kill", "start", "turn", "part", "heal", "run_at")  # methods of LiveWorld for people
@@ -31,10 +31,10 @@ class Radio:
 
     @property
     def channel(self):
-        return next(iter(self._world.boards.values())).channel
+        return next(iter(self._world.nodes.values())).channel
 
-    def _hear(self, board, frame):
-        self._waiting.append((int(self._world.now_ms) & _TICKS_MAX, board.mac, frame))
+    def _hear(self, node, frame):
+        self._waiting.append((int(self._world.now_ms) & _TICKS_MAX, node.mac, frame))
 
     def receive(self):
         if not self._waiting:
@@ -49,7 +49,7 @@ class Radio:
 
 
 class SimulatedCollector(Collector):
-    """The collector of `cluster`, whose boards are in `world`. `udp` has recvfrom(size) and
+    """The collector of `cluster`, whose nodes are in `world`. `udp` has recvfrom(size) and
     sendto(datagram, address), which never wait."""
 
     signed = (*Collector.signed, ACT)
@@ -58,23 +58,23 @@ class SimulatedCollector(Collector):
         names = [cluster_hash(cluster.title)]
         super().__init__(Radio(world), udp, cluster.discovery_key, names, os.urandom)
         self._world = world
-        self._shown: tuple[dict, float] | None = None  # the boards and the speed, as last sent
+        self._shown: tuple[dict, float] | None = None  # the nodes and the speed, as last sent
         self._show_at_s = 0.0
 
     def turn(self, now_s: float) -> None:
         """Do what is due. `now_s`: the caller's clock, as that of the world may stand still."""
         self.step(int(self._world.now_ms))
-        boards, speed = self._world.parts(), self._world.speed
-        if now_s >= self._show_at_s or (boards, speed) != self._shown:
-            self._shown = boards, speed
+        nodes, speed = self._world.parts(), self._world.speed
+        if now_s >= self._show_at_s or (nodes, speed) != self._shown:
+            self._shown = nodes, speed
             self._show_at_s = now_s + EVERY_MS / 1000
-            state = State(int(self._world.now_ms), speed, boards)
+            state = State(int(self._world.now_ms), speed, nodes)
             for subscriber in self._subscribers:
                 self._tell(state.datagram(self._authenticator, subscriber.name), subscriber.address)
 
     def _subscribe(self, subscriber, stays, now_ms):
         if subscriber not in self._subscribers:
-            self._show_at_s = 0.0  # so it gets the state of the boards at once
+            self._show_at_s = 0.0  # so it gets the state of the nodes at once
         super()._subscribe(subscriber, stays, now_ms)
 
     def _obey(self, kind, said, subscriber, now_ms):

@@ -1,4 +1,4 @@
-"""Runs a cluster of simulated boards in a thread, at a UDP port.
+"""Runs a cluster of simulated nodes in a thread, at a UDP port.
 
     with Demo(nodes=5) as demo, Link.to(demo.cluster) as link:
         link.wait_leader(10)
@@ -39,7 +39,7 @@ def bound(port: int) -> socket.socket:
 
 
 class Demo:
-    """`nodes` simulated boards and their collector at UDP `port`; 0: any free port. They run inside
+    """`nodes` simulated nodes and their collector at UDP `port`; 0: any free port. They run inside
     a `with` block. Raises DemoError.
 
     `program`: {module: source}, the first one has `main`. `seed`, `special`: see
@@ -68,13 +68,13 @@ class Demo:
         self._output = ProgramOutput(self.cluster.nodes, tell)
         self.world = LiveWorld(self.cluster, seed, self._output.say, special)
         self.world.own_program = program or {}
-        for node, board in self.world.boards.items():
-            self.cluster.boards.append(BoardEntry(board.mac.hex(), "node", node, is_ready=True))
+        for node_id, node in self.world.nodes.items():
+            self.cluster.boards.append(BoardEntry(node.mac.hex(), "node", node_id, is_ready=True))
         file.parent.mkdir(parents=True, exist_ok=True)
         self.cluster.save(file)
         self._collector = SimulatedCollector(self.cluster, self.world, self._udp)
         self._ended = threading.Event()
-        self._thread = threading.Thread(target=self._live, daemon=True, name="simulated boards")
+        self._thread = threading.Thread(target=self._live, daemon=True, name="simulated nodes")
 
     def __enter__(self) -> "Demo":
         self._thread.start()

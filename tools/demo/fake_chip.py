@@ -1,4 +1,4 @@
-"""The chip and the modules that a program on a simulated board finds.
+"""The chip and the modules that a program on a simulated node finds.
 
 Each board has its own modules: `machine.Pin(2)` is a pin of this board. Virtual boards use the
 modules in `fakes/`, too, but with another `_chip` (rigs.virtual).
@@ -231,7 +231,7 @@ class Modules:
         if top.startswith("u") and (top[1:] in SAME.split() or top[1:] in self._loaded):
             return self.load(top[1:])
         if top in OTHERS.split():
-            raise ImportError("simulated boards do not have %s; real boards do" % top)
+            raise ImportError("simulated nodes do not have %s; real boards do" % top)
         raise ImportError("no module named '%s'" % name)
 
     def _import(self, name, globals=None, locals=None, fromlist=(), level=0):
@@ -260,7 +260,7 @@ def _compile_app(source: bytes, file: str) -> CodeType:
 
 
 def _no_files(*arguments):
-    raise OSError("programs on simulated boards cannot use files; on real boards they can")
+    raise OSError("programs on simulated nodes cannot use files; on real boards they can")
 
 
 def _module(name, **names):

@@ -1,4 +1,4 @@
-"""The home of simulated boards: Wi-Fi that always works, and a real MQTT broker."""
+"""The home of simulated nodes: Wi-Fi that always works, and a real MQTT broker."""
 
 import socket
 from urllib.parse import urlsplit
@@ -30,10 +30,10 @@ def home_at(broker: str) -> dict:
 
 
 class Router:
-    """Instead of firmware.home.wifi.Router, for a simulated `board`."""
+    """Instead of firmware.home.wifi.Router, for a simulated `node`."""
 
-    def __init__(self, board):
-        self._board = board
+    def __init__(self, node):
+        self._node = node
         self._is_in = False
 
     def join(self):
@@ -46,7 +46,7 @@ class Router:
         return 0
 
     def settle(self):
-        return self._board.channel
+        return self._node.channel
 
     def leave(self, channel):
         self._is_in = False

@@ -1,23 +1,23 @@
-"""Shows what programs on simulated boards print. If several print the same, it is shown once."""
+"""Shows what programs on simulated nodes print. If several print the same, it is shown once."""
 
 from collections.abc import Callable, Iterable
 
 from raftnow.host_ui.client.programs import complaint_texts
 
-TELL_S = 0.2  # equal lines of several boards within this time are shown as one
+TELL_S = 0.2  # equal lines of several nodes within this time are shown as one
 
 
 class ProgramOutput:
-    """Calls `tell(text)` with the output of the `boards` (their ids)."""
+    """Calls `tell(text)` with the output of the `nodes` (their ids)."""
 
-    def __init__(self, boards: Iterable[int], tell: Callable[[str], object]):
-        self._boards = list(boards)
+    def __init__(self, nodes: Iterable[int], tell: Callable[[str], object]):
+        self._nodes = list(nodes)
         self._tell = tell
-        self._said: list[tuple[int, str]] = []  # (board, line) that are not shown yet
+        self._said: list[tuple[int, str]] = []  # (node, line) that are not shown yet
         self._due_s = 0.0
 
-    def say(self, board: int, text: str) -> None:
-        self._said.append((board, text))
+    def say(self, node: int, text: str) -> None:
+        self._said.append((node, text))
 
     def turn(self, now_s: float) -> None:
         """Show what is due."""
@@ -26,8 +26,8 @@ class ProgramOutput:
         elif now_s >= self._due_s:
             said, self._said = self._said, []
             while said:
-                # Take the first line of each board; the others follow in the next round.
-                lines = dict.fromkeys(self._boards, "") | dict(reversed(said))
+                # Take the first line of each node; the others follow in the next round.
+                lines = dict.fromkeys(self._nodes, "") | dict(reversed(said))
                 for line in complaint_texts(lines):
                     self._tell(line)
                 for pair in lines.items():

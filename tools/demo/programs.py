@@ -52,15 +52,15 @@ class Loop(asyncio.BaseEventLoop):
 
 
 class SimulatedPlatform(Platform):
-    """Runs the current app on `board`, a tools.demo.world.LiveBoard.
+    """Runs the current app on `node`, a tools.demo.world.LiveNode.
 
     Attributes:
         chip: The fake chip while an app is running, else None.
     """
 
-    def __init__(self, board):
+    def __init__(self, node):
         self.chip: FakeChip | None = None
-        self._board = board
+        self._node = node
         self._runner: Runner | None = None
         self._is_boot = True
         self._own: dict[str, bytes] = {}  # the node's own app when the runner was made
@@ -99,10 +99,10 @@ class SimulatedPlatform(Platform):
         except Unstoppable:
             runner.restart_without_app(BLOCKED)
         except Reset:
-            self._board.world.reset_after_crash(self._board.id, "after machine.reset()")
+            self._node.world.reset_after_crash(self._node.id, "after machine.reset()")
         else:
             if self._chip.held_us:
-                self._board.world.stall(self._board.id, self._chip.held_us / 1000)
+                self._node.world.stall(self._node.id, self._chip.held_us / 1000)
 
     def power_off(self) -> None:
         """Drop the app without running any more of its code."""
@@ -112,7 +112,7 @@ class SimulatedPlatform(Platform):
 
     def _current_runner(self, own: dict[str, bytes]) -> Runner | None:
         """The Runner of the app that has to run, once the previous app has ended."""
-        driver, runner = self._board.driver, self._runner
+        driver, runner = self._node.driver, self._runner
         if runner is not None:
             if own != self._own and not driver.programs.runs:
                 runner.retire()  # the node's own app was edited in the browser
@@ -121,7 +121,7 @@ class SimulatedPlatform(Platform):
         self._own, self._runner = own, None
         if driver.programs.runs or own:
             self._runner = Runner(
-                driver.replica, driver.programs, self, self._board.crashes, self._is_boot
+                driver.replica, driver.programs, self, self._node.crashes, self._is_boot
             )
         else:
             driver.programs.started("")
@@ -151,12 +151,12 @@ class SimulatedPlatform(Platform):
     # The methods of Platform.
 
     def load(self, number: int) -> list[str]:
-        self._sources = self._board.modules() if number else self._own
+        self._sources = self._node.modules() if number else self._own
         return list(self._sources)
 
     def open(self, run: Run) -> None:
-        board = self._board
-        loop = self._loop = Loop(lambda: board.now_us / 1_000_000)
+        node = self._node
+        loop = self._loop = Loop(lambda: node.now_us / 1_000_000)
 
         def task_factory(loop, coroutine, **options):
             task = run.create_task(coroutine)
@@ -175,17 +175,17 @@ class SimulatedPlatform(Platform):
         loop.set_task_factory(task_factory)
         loop.set_exception_handler(on_error)
         self.chip = FakeChip(
-            board.mac,
-            board.hands,
-            board.rtc,
-            lambda: board.now_us,
+            node.mac,
+            node.hands,
+            node.rtc,
+            lambda: node.now_us,
             lambda ms, call: loop.call_later(ms / 1000, call),
         )
         self._modules = Modules(self.chip, self._sources, self.say)
         vars(self._modules.load("machine")).update(run.power_functions())
 
     def close(self) -> bool:
-        # CPython would run the `finally` blocks of leftover tasks when it collects them. A board
+        # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
         # never does, so they are unwound now, on a halted chip.
         self._chip.halted = GeneratorExit
         with self._counting_lines(), contextlib.suppress(BaseException):
@@ -213,18 +213,18 @@ class SimulatedPlatform(Platform):
         return frames
 
     def say(self, text: str) -> None:
-        self._board.world.say(self._board.id, text)
+        self._node.world.say(self._node.id, text)
 
     def rtc_memory(self, *data: bytes):
-        board = self._board
-        chip = FakeChip(board.mac, {}, board.rtc, lambda: board.now_us, lambda ms, call: None)
+        node = self._node
+        chip = FakeChip(node.mac, {}, node.rtc, lambda: node.now_us, lambda ms, call: None)
         return Modules(chip, {}, self.say).load("machine").RTC().memory(*data)
 
     def restart(self, why: str) -> None:
-        self._board.world.reset(self._board.id, "without its app")
+        self._node.world.reset(self._node.id, "without its app")
 
     def deepsleep(self, *time_ms: int) -> None:
         if time_ms:
-            self._board.world.sleep(self._board.id, max(0, operator.index(*time_ms)))
+            self._node.world.sleep(self._node.id, max(0, operator.index(*time_ms)))
         else:
-            self._board.world.kill(self._board.id)  # only a person wakes it up
+            self._node.world.kill(self._node.id)  # only a person wakes it up

@@ -20,7 +20,7 @@ class DemoError(UserError):
 
 
 def is_running(cluster_file: Path) -> bool:
-    """True if a process on this computer runs the boards of this cluster file."""
+    """True if a process on this computer runs the nodes of this cluster file."""
     try:
         cluster = Cluster.load(cluster_file)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:

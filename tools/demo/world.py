@@ -1,4 +1,4 @@
-"""A simulated cluster for the demo: without checks, and a board that fails restarts.
+"""A simulated cluster for the demo: without checks, and a node that fails restarts.
 
     world = LiveWorld(cluster)
     world.go_on(time.monotonic())      # call this again and again: its clock follows yours
@@ -16,17 +16,17 @@ from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.tools.demo.fake_chip import RTC_BYTES
 from raftnow.tools.demo.programs import TURN_MS, SimulatedPlatform
-from raftnow.tools.sim.board import Board
+from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
 
 BOOT_MS = 500  # from power or a reset to the first step
 SPEED_MAX = 10.0
 CLICK_MS = 150  # a button stays pressed for at least this time
 STEP_MAX_MS = 50  # if the computer is too slow for that, the world's clock goes slower
-_OWN = ("id", "voters")  # settings that are different on each board
+_OWN = ("id", "voters")  # settings that are different on each node
 
 
-class LiveBoard(Board):
+class LiveNode(SimulatedNode):
     """`random_range`: (0.2, 0.4) means that random numbers of its driver are between 20 and 40 % of
     the largest possible one. `hands`: {pin: what a person has set there}. `rtc`: memory that
     survives a restart. `crashes` counts its crashes in a row. `apps` runs its app."""
@@ -73,19 +73,19 @@ class Unchecked:
     def __init__(self, world):
         self.counts = Counter()
 
-    def after(self, board):
-        board.durable.fresh.clear()
+    def after(self, node):
+        node.durable.fresh.clear()
 
     def __getattr__(self, name):
         return lambda *facts: None
 
 
 def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
-    """A range of random numbers for each of `count` boards. They depend on `seed`, so the same
-    boards have short election timeouts each time, and lead in the same order."""
+    """A range of random numbers for each of `count` nodes. They depend on `seed`, so the same
+    nodes have short election timeouts each time, and lead in the same order."""
     if seed is None:
         return []
-    # There are gaps between the ranges, as a board that stands only a moment later may win.
+    # There are gaps between the ranges, as a node that stands only a moment later may win.
     parts = [(place / count, (place + 0.5) / count) for place in range(count)]
     Random(seed).shuffle(parts)
     return parts
@@ -99,46 +99,46 @@ class AppWorld(World):
         arguments, options: Those of World.
     """
 
-    boards: dict[int, LiveBoard]
+    nodes: dict[int, LiveNode]
 
     def __init__(self, say: Callable[[int, str], object], *arguments, **options):
         self.say = say
-        self._returns: dict[int, int] = {}  # board without power -> when it gets power again, us
+        self._returns: dict[int, int] = {}  # node without power -> when it gets power again, us
         self._rebooting: set[int] = set()  # nodes that restart or sleep: they have power
-        # The program of all boards until one comes by radio: {module: source}, first the one with
+        # The program of all nodes until one comes by radio: {module: source}, first the one with
         # `main`.
         self.own_program: dict[str, bytes] = {}
         super().__init__(*arguments, **options)
         self._run_programs()
 
-    def board_class(self, number):
-        return LiveBoard
+    def node_class(self, number):
+        return LiveNode
 
     def _run_programs(self, _=None):
         self.at(self.now_us + 1000 * TURN_MS, self._run_programs, None)
-        for board in list(self.boards.values()):
-            if board.alive and board.busy_until_us <= self.now_us:
-                board.wake_up(self.now_us)
+        for node in list(self.nodes.values()):
+            if node.alive and node.busy_until_us <= self.now_us:
+                node.wake_up(self.now_us)
                 try:
-                    board.run_program(board.driver)
+                    node.run_program(node.driver)
                 except (Exception, SystemExit) as error:  # it ends this node, not the demo
-                    self._fails(board, error)
-                if board.alive:  # the app may have restarted the node, or put it to sleep
-                    self._wake(board)
+                    self._fails(node, error)
+                if node.alive:  # the app may have restarted the node, or put it to sleep
+                    self._wake(node)
 
     # Power
 
     def kill(self, me: int, lasts_s: float = 0) -> None:
-        """Cut the board's power for this time; 0: until start()."""
+        """Cut the node's power for this time; 0: until start()."""
         self._returns.pop(me, None)
         self._rebooting.discard(me)
         self.crash(me)
-        self.boards[me].rtc = BytesIO(bytes(RTC_BYTES))
+        self.nodes[me].rtc = BytesIO(bytes(RTC_BYTES))
         if lasts_s:
             self._return_after(me, 1000 * lasts_s)
 
     def start(self, me: int) -> None:
-        """Switch the board on again."""
+        """Switch the node on again."""
         self._returns.pop(me, None)
         self._rebooting.discard(me)
         self.restart(me)
@@ -149,11 +149,11 @@ class AppWorld(World):
 
     def reset_after_crash(self, me: int, why: str) -> None:
         """Restart the node, and count that as a crash, as firmware.health.supervisor does."""
-        self.boards[me].crashes.crashed()
+        self.nodes[me].crashes.crashed()
         self.reset(me, why)
 
     def sleep(self, me: int, ms: float) -> None:
-        """The board sleeps for this time, and then restarts."""
+        """The node sleeps for this time, and then restarts."""
         self.crash(me)
         self._rebooting.add(me)
         self._return_after(me, BOOT_MS + ms)
@@ -168,11 +168,11 @@ class AppWorld(World):
 
 
 class LiveWorld(AppWorld):
-    """The boards of `cluster`. In one real second, `speed` seconds pass for them; 0: time stands
+    """The nodes of `cluster`. In one real second, `speed` seconds pass for them; 0: time stands
     still.
 
-    `seed`: with the same number, the boards lead in the same order each time. `say(board, text)` is
-    called with what programs print, and with errors. `special`: {id: (class, settings)} of boards
+    `seed`: with the same number, the nodes lead in the same order each time. `say(node, text)` is
+    called with what programs print, and with errors. `special`: {id: (class, settings)} of nodes
     that are different from the others."""
 
     checks_class = Unchecked
@@ -182,7 +182,7 @@ class LiveWorld(AppWorld):
         cluster: Cluster,
         seed: int | None = None,
         say: Callable[[int, str], object] = print,
-        special: dict[int, tuple[type[LiveBoard], dict]] | None = None,
+        special: dict[int, tuple[type[LiveNode], dict]] | None = None,
     ):
         settings = cluster.node_config(cluster.nodes[0])
         for name in _OWN:
@@ -190,25 +190,25 @@ class LiveWorld(AppWorld):
         self._special = special or {}
         self.speed = 1.0
         self._followed_s: float | None = None  # the caller's clock at the last call of go_on()
-        self._turns: dict[tuple[int, int], object] = {}  # (board, pin) -> mark of the last change
-        self.hear: Callable[[Board, bytes], object] = lambda board, frame: None
-        # With a seed, all boards start at once, so that only their random ranges decide who leads.
+        self._turns: dict[tuple[int, int], object] = {}  # (node, pin) -> mark of the last change
+        self.hear: Callable[[SimulatedNode, bytes], object] = lambda node, frame: None
+        # With a seed, all nodes start at once, so that only their random ranges decide who leads.
         spread_ms = BOOT_SPREAD_MS if seed is None else 0
         any_seed = Random().getrandbits(30) if seed is None else seed
         super().__init__(say, any_seed, len(cluster.nodes), spread_ms, settings=settings)
         self.sent = deque(maxlen=1)  # here, no attacker needs old frames
         self.air.station(OUTSIDER, cluster.channel)
-        for board, random_range in zip(
-            self.boards.values(), random_ranges(len(self.boards), seed), strict=False
+        for node, random_range in zip(
+            self.nodes.values(), random_ranges(len(self.nodes), seed), strict=False
         ):
-            board.random_range = random_range
+            node.random_range = random_range
 
-    def board_class(self, number):
-        return self._special.get(number, (LiveBoard, {}))[0]
+    def node_class(self, number):
+        return self._special.get(number, (LiveNode, {}))[0]
 
-    def _new_board(self, number, joined=False, **settings):
+    def _new_node(self, number, joined=False, **settings):
         own = self._special.get(number, (None, {}))[1]
-        return super()._new_board(number, joined, **settings, **own)
+        return super()._new_node(number, joined, **settings, **own)
 
     # Time
 
@@ -222,51 +222,51 @@ class LiveWorld(AppWorld):
     # What people see and touch
 
     def parts(self) -> dict[int, list[dict] | None]:
-        """{id: the lamps, buttons and the like at the board's pins}; None if it has no power."""
+        """{id: the lamps, buttons and the like at the node's pins}; None if it has no power."""
         return {
-            me: board.apps.parts() if board.alive or me in self._rebooting else None
-            for me, board in self.boards.items()
+            me: node.apps.parts() if node.alive or me in self._rebooting else None
+            for me, node in self.nodes.items()
         }
 
     def turn(self, me: int, pin: int, value: float) -> None:
         """Press a button (1), release it (0), or move a slider."""
         self._turns[me, pin] = turn = object()
-        board = self.boards[me]
-        if value or not board.hands.get(pin):
-            board.hands[pin] = float(value)
-            board.apps.touched(pin)
+        node = self.nodes[me]
+        if value or not node.hands.get(pin):
+            node.hands[pin] = float(value)
+            node.apps.touched(pin)
         else:  # a click may be too short for a program that looks at its button now and then
             self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (me, pin, turn))
 
     def _let_go(self, click):
         me, pin, turn = click
         if self._turns[me, pin] is turn:
-            self.boards[me].hands[pin] = 0.0
-            self.boards[me].apps.touched(pin)
+            self.nodes[me].hands[pin] = 0.0
+            self.nodes[me].apps.touched(pin)
 
     def run_at(self, speed: float) -> None:
         """Let `speed` seconds pass in a real second; 0: time stands still."""
         self.speed = min(max(0.0, float(speed)), SPEED_MAX)
 
-    def _fails(self, board, error):
+    def _fails(self, node, error):
         where = error.__traceback__
         while where.tb_next:
             where = where.tb_next
         place = where.tb_frame.f_code.co_name
         why = "after %s in %s: %s" % (type(error).__name__, place, error)
-        self.reset_after_crash(board.id, why)
+        self.reset_after_crash(node.id, why)
 
     # Radio, with the collector
 
     def part(self, groups: list[list[int]]) -> None:
-        """Boards hear each other only within a group. The collector hears all."""
-        stations = [[self.boards[me].mac for me in group] for group in groups]
+        """Nodes hear each other only within a group. The collector hears all."""
+        stations = [[self.nodes[me].mac for me in group] for group in groups]
         self.air.partition([[OUTSIDER, *group] for group in stations])
 
-    def tuned(self, board):
-        super().tuned(board)
-        self.air.station(OUTSIDER, board.channel)  # the collector changes to the same channel
+    def tuned(self, node):
+        super().tuned(node)
+        self.air.station(OUTSIDER, node.channel)  # the collector changes to the same channel
 
-    def _on_air(self, board, frame):
-        self.hear(board, frame)
-        super()._on_air(board, frame)
+    def _on_air(self, node, frame):
+        self.hear(node, frame)
+        super()._on_air(node, frame)

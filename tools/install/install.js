@@ -123,7 +123,7 @@ function show({ error, name, boards, file, saved, ...more }) {
 }
 
 function member({ id, role, chip, is_ready }) {
-  const what = role === "node" ? `Board ${id}` : "Collector";
+  const what = role === "node" ? `Node ${id}` : "Collector";
   return make("li", { title: chip, className: is_ready ? "good" : "warn" }, `${what} ${is_ready ? "✓" : "is not ready"}`);
 }
 

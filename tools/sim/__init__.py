@@ -1,15 +1,15 @@
-"""The simulator: the real firmware of many boards in virtual time. One seed gives one run.
+"""The simulator: the real firmware of many nodes in virtual time. One seed gives one run.
 docs/inside.md explains it.
 
 The simulated cluster:
 
-    rates, links, air       the radio between boards
+    rates, links, air       the radio between nodes
     rng                     random numbers that are the same on CPython and MicroPython
     memory_flash, memory_store   a flash chip, and a journal and files, in memory
     memory_broker                a router and an MQTT broker, in memory
-    board, timing           a board: the real driver, and how long an ESP32 takes for its work
+    node, timing            a node: the real driver, and how long an ESP32 takes for its work
     safety, checks          what must hold after every event
-    actions, world          all boards and clients, and what can be done to them
+    actions, world          all nodes and clients, and what can be done to them
 
 What uses it:
 

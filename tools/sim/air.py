@@ -1,4 +1,4 @@
-"""The radio channel between boards: airtime, carrier sense, collisions, distance, loss, faults.
+"""The radio channel between nodes: airtime, carrier sense, collisions, distance, loss, faults.
 
     air = Air(random.Random(7))                      # or Air(random.Random(7), "radio")
     air.station(A); air.station(B)

@@ -16,7 +16,7 @@ from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.workers import workers
 from raftnow.tools.sim.world import World
 
-MIX = (3, 5, 7)  # numbers of boards; the seed chooses one
+MIX = (3, 5, 7)  # numbers of nodes; the seed chooses one
 _LONG_MIX = (3, 5, 3)  # the same for long runs, whose cost grows with the square of it
 FAULTS_S = 30
 KINDS = (
@@ -35,31 +35,31 @@ _JUDGED_RUNS = 100  # with fewer runs, that is not checked
 _JUDGED_TIMER_RUNS = 1000  # from so many runs on, each timer must expire in one of them
 _LONG_EVERY = 40  # one seed in so many has the default settings, and outlasts every timer
 _SHORT_EVERY = 4  # one in so many has a short endurance phase
-_JUDGED_BOARDS = 3  # nor with fewer boards: they have hardly any conflicts and snapshots
+_JUDGED_NODES = 3  # nor with fewer nodes: they have hardly any conflicts and snapshots
 _ROOMS = {"bytes_max": 300}, {}  # a small database, which is often full, or a normal one
 _DRIFTS_PPM = (100, 9000)  # two clocks may run apart by `drift_percent`, 2 by default
 _PROGRESS_S = 5
-_SHRINK = "make shrink SEED=%d BOARDS=%d SECONDS=%g > new.txt"
+_SHRINK = "make shrink SEED=%d NODES=%d SECONDS=%g > new.txt"
 _SUMS = ("events", "virtual_seconds", "operations", "undecided", *KINDS)
 
 
 def prepare(
     seed: int,
-    boards: int = 0,
+    nodes: int = 0,
     seconds: float = FAULTS_S,
     transcript: list | None = None,
     only: str = "",
     new_world: Callable[..., World] = World,
 ) -> tuple[World, Faults]:
-    """A World, and the Faults that will happen in it. `boards` 0: the seed chooses. `transcript`: a
+    """A World, and the Faults that will happen in it. `nodes` 0: the seed chooses. `transcript`: a
     list that gets all actions (see World). `only`: see Faults. `new_world`: takes the arguments of
     World."""
-    options = drawn(seed, boards)
-    told = (seed, options["boards"], seconds, only and " ONLY=" + only)
+    options = drawn(seed, nodes)
+    told = (seed, options["nodes"], seconds, only and " ONLY=" + only)
     world = new_world(
         seed,
         **options,
-        replay="make sim SEED=%d BOARDS=%d SECONDS=%g%s" % told,
+        replay="make sim SEED=%d NODES=%d SECONDS=%g%s" % told,
     )
     world.transcript = transcript
     return world, Faults(world, seconds, only)
@@ -75,18 +75,18 @@ def broken_in(world: World, play: Callable[[], object]) -> Violation | None:
     except RecordingError:
         raise
     except Exception as error:
-        return world.violation("no board fails", "".join(traceback.format_exception(error)))
+        return world.violation("no node fails", "".join(traceback.format_exception(error)))
     return None
 
 
-def drawn(seed: int, boards: int = 0) -> dict:
+def drawn(seed: int, nodes: int = 0) -> dict:
     """The options of a World with faults that follow from the seed."""
     is_long = seed % _LONG_EVERY == 0
-    boards = boards or (_LONG_MIX if is_long else MIX)[seed % len(MIX)]
+    nodes = nodes or (_LONG_MIX if is_long else MIX)[seed % len(MIX)]
     return {
-        "boards": boards,
+        "nodes": nodes,
         "drift_ppm": Random("%d/drift" % seed).choice(_DRIFTS_PPM),
-        "settings": {} if is_long else _limits(seed, boards),
+        "settings": {} if is_long else _limits(seed, nodes),
         "joined": Random("%d/joined" % seed).random() < 0.8,
     }
 
@@ -100,26 +100,26 @@ def endurance_seconds(seed: int, seconds: float = FAULTS_S, only: str = "") -> f
 
 def run(
     seed: int,
-    boards: int = 0,
+    nodes: int = 0,
     seconds: float = FAULTS_S,
     record: str | None = None,
     only: str = "",
 ) -> dict:
-    """One run: faults for `seconds` of virtual time; then everything is repaired, and all boards
+    """One run: faults for `seconds` of virtual time; then everything is repaired, and all nodes
     must become equal. Some seeds go on with an endurance phase (tools.sim.endurance).
 
     `record`: the file for a recording. `only`: see Faults. Returns a dict for JSON. If a property
     did not hold, `ok` is False, and `violation` has its name, the facts, the virtual time and the
     command that shows it again. Raises RecordingError.
     """
-    world, faults = prepare(seed, boards, seconds, only=only)
+    world, faults = prepare(seed, nodes, seconds, only=only)
     endurance = Endurance(world, endurance_seconds(seed, seconds, only))
     return play_run(world, faults, endurance, seconds, record)
 
 
 def play_run(world: World, faults: Faults, last_phase, seconds: float, record: str | None) -> dict:
     """Play a prepared run; see `run`. `last_phase` has `play()` and `expired`, as an Endurance."""
-    first_boards = len(world.boards)
+    first_nodes = len(world.nodes)
     if record:
         recorder = Recorder(world)
         recording = recorder.live.record(record)
@@ -142,7 +142,7 @@ def play_run(world: World, faults: Faults, last_phase, seconds: float, record: s
     result = {
         "ok": broken is None,
         "seed": world.seed,
-        "boards": first_boards,
+        "nodes": first_nodes,
         "faults": faults.kinds,
         "virtual_seconds": round(world.now_us / 1e6, 3),
         "seconds": round(time.perf_counter() - began_s, 3),
@@ -158,7 +158,7 @@ def play_run(world: World, faults: Faults, last_phase, seconds: float, record: s
     return result
 
 
-def _limits(seed, boards):
+def _limits(seed, nodes):
     """Small limits for the log, so that most runs take many snapshots, some of them in chunks."""
     random = Random("%d/limits" % seed)
     return {
@@ -168,7 +168,7 @@ def _limits(seed, boards):
         "window": random.choice((4, 64)),
         **random.choice(_ROOMS),
         # Short times, so that the leader changes the members many times in a run.
-        "planned_voters": random.choice((boards, boards, max(1, boards - 2))) | 1,
+        "planned_voters": random.choice((nodes, nodes, max(1, nodes - 2))) | 1,
         "promote_ms": random.choice((100, 500, 2000)),
         "remove_ms": random.choice((1000, 3000, 60_000)),
         "gather_ms": 1000,
@@ -177,7 +177,7 @@ def _limits(seed, boards):
 
 def fuzz(
     runs: int,
-    boards: int = 0,
+    nodes: int = 0,
     seconds: float = FAULTS_S,
     first_seed: int = 1,
     one_run: Callable[..., dict] = run,
@@ -193,7 +193,7 @@ def fuzz(
     """
     began_s = told_s = time.perf_counter()
     results = []
-    one = partial(one_run, boards=boards, seconds=seconds)
+    one = partial(one_run, nodes=nodes, seconds=seconds)
     with workers() as pool:
         for result in pool.map(one, range(first_seed, first_seed + runs)):
             results.append(result)
@@ -206,10 +206,10 @@ def fuzz(
     present = {
         kind: round(sum(result[kind] > 0 for result in results) / len(results), 3) for kind in KINDS
     }
-    judged = result["ok"] and runs >= _JUDGED_RUNS and not 0 < boards < _JUDGED_BOARDS
+    judged = result["ok"] and runs >= _JUDGED_RUNS and not 0 < nodes < _JUDGED_NODES
     rare = [kind for kind in KINDS if judged and present[kind] < LEAST_PRESENT]
     expired = {name: sum(name in result["expired"] for result in results) for name in timers}
-    if judged and runs >= _JUDGED_TIMER_RUNS and not boards and seconds >= FAULTS_S:
+    if judged and runs >= _JUDGED_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
         rare += [name for name in timers if not expired[name]]
     told = {
         "ok": result["ok"] and not rare,
@@ -218,7 +218,7 @@ def fuzz(
         "seconds": round(time.perf_counter() - began_s, 3),
         "present": present,
         "expired": expired,
-        "boards": boards or list(MIX),
+        "nodes": nodes or list(MIX),
         "first_seed": first_seed,
         **sums,
     }
@@ -231,7 +231,7 @@ def fuzz(
         _say("broken: %(property)s, at %(at_ms).3f ms: %(facts)s" % violation)
         _say("to run it again: %(replay)s" % violation)
         _say("to see it: add '--record run.raftlog', then run 'raftnow replay run.raftlog'")
-        _say("to get a short scenario: " + _SHRINK % (result["seed"], result["boards"], seconds))
+        _say("to get a short scenario: " + _SHRINK % (result["seed"], result["nodes"], seconds))
     return told
 
 

@@ -29,17 +29,15 @@ _COLLECTOR_MS = 2000
 _CHANGE_MS = 100  # enough to commit a membership change
 
 
-def _proof_ages_ms(board) -> list[int]:
+def _proof_ages_ms(node) -> list[int]:
     """How long ago the node has verified each of its peers."""
-    clock_ms = board.driver.codec.clock(board.clock_ms())
-    return [
-        clock_ms - peer[peers._VERIFIED_AT_MS] for peer in board.driver.peers._verified.values()
-    ]
+    clock_ms = node.driver.codec.clock(node.clock_ms())
+    return [clock_ms - peer[peers._VERIFIED_AT_MS] for peer in node.driver.peers._verified.values()]
 
 
-def _has_given_up_collector(board) -> bool:
-    heard_ms = board.driver.channels._collector_ms
-    return heard_ms is not None and board.clock_ms() - heard_ms >= channels._FORGOTTEN_MS
+def _has_given_up_collector(node) -> bool:
+    heard_ms = node.driver.channels._collector_ms
+    return heard_ms is not None and node.clock_ms() - heard_ms >= channels._FORGOTTEN_MS
 
 
 # The timers of a minute or more in the code that the simulator runs, as the report names them.
@@ -58,7 +56,7 @@ class Endurance:
         self.expired: set[str] = set()
         self._seconds = seconds
         self._random = Random("%d/endurance" % world.seed)
-        self._workload = Workload(world.boards[1].config.new_machine())
+        self._workload = Workload(world.nodes[1].config.new_machine())
         self._one_way = ()  # (a node, the node that cannot hear it)
         self._voters = set()  # at the last look
 
@@ -91,8 +89,8 @@ class Endurance:
     def _restart_all(self) -> None:
         """Some nodes' epochs end early in this phase. The others' timers run undisturbed."""
         world = self.world
-        for me, board in world.boards.items():
-            board.epoch_left_ms = None
+        for me, node in world.nodes.items():
+            node.epoch_left_ms = None
             if self._random.random() < 0.4:
                 world.age(me, self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S))
             world.reset(me)
@@ -101,13 +99,13 @@ class Endurance:
 
     def _promote_all(self) -> None:
         """The faults before may have left few voters. The leader rejects what it cannot do."""
-        for me in self.world.boards:
+        for me in self.world.nodes:
             self.world.change(VOTER, me)
             self.world.run(_CHANGE_MS)
 
     def _show_collector(self) -> None:
         """A collector announces itself for a moment, and never again."""
-        world, config = self.world, self.world.boards[1].config
+        world, config = self.world, self.world.nodes[1].config
         radio = SimpleNamespace(
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
         )
@@ -129,14 +127,14 @@ class Endurance:
 
     def _configuration(self):
         demand(self.world, self.world.leader, "a leader", _RECOVERY_MS)
-        return self.world.boards[self.world.leader()].raft.configuration
+        return self.world.nodes[self.world.leader()].raft.configuration
 
     def _begin_lasting_fault(self) -> None:
         """A voter dies and a spare node joins, or the leader cannot hear a voter. That needs three
         voters, so that the others are still a majority."""
         dies = self._random.random() < 0.5
         if dies:
-            self.world.join(len(self.world.boards) + 1)
+            self.world.join(len(self.world.nodes) + 1)
             settle(self.world)
         voters = [who & 0xFF for who in self._configuration().voters]
         leader = self.world.leader()
@@ -159,10 +157,10 @@ class Endurance:
         flood(world, self._random, _FLOOD_MS, self._random.choice((10, 100)))
         world.run(_FLOOD_MS)
         hellos = world.checks.counts["hellos"] - before
-        epoch_ages_ms = [board.driver.codec.clock(board.clock_ms()) for board in world.alive()]
+        epoch_ages_ms = [node.driver.codec.clock(node.clock_ms()) for node in world.alive()]
         if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
             return  # a new epoch needs a handshake with every peer
-        if hellos > _HELLOS_MAX * len(world.boards) * _FLOOD_MS / 1000:
+        if hellos > _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000:
             facts = "recordings have caused %d Hellos within %d ms" % (hellos, _FLOOD_MS)
             raise world.violation("airtime", facts)
 
@@ -170,34 +168,34 @@ class Endurance:
         """True if there is a leader, and every node that can hear it follows it."""
         leader = self.world.leader()
         return leader is not None and all(
-            board.raft.leader == leader or (leader, board.id) == self._one_way
-            for board in self.world.alive()
+            node.raft.leader == leader or (leader, node.id) == self._one_way
+            for node in self.world.alive()
         )
 
     def _write(self) -> None:
         """Each node that has all its links writes once."""
         world = self.world
         asked = [
-            world.propose(board.id, self._workload.sure_command(-len(world.proposals)))
-            for board in world.alive()
-            if board.id not in self._one_way
+            world.propose(node.id, self._workload.sure_command(-len(world.proposals)))
+            for node in world.alive()
+            if node.id not in self._one_way
         ]
         demand(world, lambda: all(one.code is not None for one in asked), "the result of a write")
         for one in asked:
             if one.code != COMMITTED:
                 facts = "node %d answers a write with code %d, although the cluster is available"
-                raise world.violation("liveness", facts % (one.board, one.code))
+                raise world.violation("liveness", facts % (one.node, one.code))
 
     def _note_timers(self) -> None:
-        boards = self.world.alive()
-        ages_ms = [age_ms for board in boards for age_ms in _proof_ages_ms(board)]
+        nodes = self.world.alive()
+        ages_ms = [age_ms for node in nodes for age_ms in _proof_ages_ms(node)]
         before, self._voters = self._voters, set(self._configuration().voters)
         is_long = self._seconds >= LONG_S  # short runs have short membership timers
         seen = {
-            "epoch": any(board.driver.codec.epoch > board.boot_epoch for board in boards),
+            "epoch": any(node.driver.codec.epoch > node.boot_epoch for node in nodes),
             "reverification": any(age_ms >= peers._VERIFIED_MS // 2 for age_ms in ages_ms),
             "verification": any(age_ms >= peers._VERIFIED_MS for age_ms in ages_ms),
-            "collector": any(map(_has_given_up_collector, boards)),
+            "collector": any(map(_has_given_up_collector, nodes)),
             "promotion": is_long and self._voters - before,
             "replacement": is_long and before - self._voters,
         }

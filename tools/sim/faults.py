@@ -28,7 +28,7 @@ _KIND = "kind_"  # the names of methods that are kinds of faults begin with this
 _SHARE = 0.5  # of the runs that have a given kind of fault
 _SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
 _JUMP_MAX_MS = 1500
-_SILENT_US = 400_000  # after this time, a leader knows that a board is silent
+_SILENT_US = 400_000  # after this time, a leader knows that a node is silent
 _TEST_US = 500_000  # longer than a lease and an election together
 _DEPOSED_US = 1_000_000  # a leader that nobody hears may go on for this time
 _ELECTION_US = 600_000  # longer than an election takes
@@ -51,8 +51,8 @@ class Faults:
     def __init__(self, world, seconds, only=""):
         self.world = world
         self.random = random = Random("%d/faults" % world.seed)
-        self._ids = list(world.boards)
-        self._workload = Workload(world.boards[1].config.new_machine())
+        self._ids = list(world.nodes)
+        self._workload = Workload(world.nodes[1].config.new_machine())
         self._end_us = world.now_us + int(seconds * 1_000_000)
         self._value = 0
         self._heal_us = 0
@@ -117,13 +117,13 @@ class Faults:
 
     def kind_replays(self, strength):
         """In every run, an attacker without the key plays back frames, also after everything else
-        is repaired. And frames come late, also to boards that were out of reach when they were
+        is repaired. And frames come late, also to nodes that were out of reach when they were
         sent."""
         self._play_back(200 - 180 * strength)
         self._every(3000 - 2700 * strength, self._deliver_late, self._anyone)
 
     def kind_jams(self, strength):
-        """In every run, the attacker holds back frames from boards, and plays them back later:
+        """In every run, the attacker holds back frames from nodes, and plays them back later:
         after moments, after seconds, and after an hour."""
         self._every(3000 - 2700 * strength, self._hold_back, self._anyone)
         self._later(self.random.randrange(self._end_us - self.world.now_us), self._pass_an_hour)
@@ -142,15 +142,15 @@ class Faults:
         self._every(3000 - 2500 * strength, self.world.change, role, self._anyone)
 
     def kind_programs(self, strength):
-        """PCs give the boards new programs."""
+        """PCs give the nodes new programs."""
         self._every(5000 - 4000 * strength, self.world.program, partial(self.random.randrange, 4))
 
     def kind_wipes(self, strength):
-        """The flash of boards is erased, but never that of a majority of the voters."""
+        """The flash of nodes is erased, but never that of a majority of the voters."""
         self._every(8000 - 6000 * strength, self._wipe)
 
     def kind_pauses(self, strength):
-        """A board's processor stops for a while, as during a garbage collection or a flash
+        """A node's processor stops for a while, as during a garbage collection or a flash
         erase."""
         self._longest_pause_ms = 20 + 600 * strength
         self._every(1000 - 900 * strength, self._pause)
@@ -160,7 +160,7 @@ class Faults:
             self.world.rxbuf(me, int(300 + 2000 * (1 - strength)))
 
     def kind_clients(self, strength):
-        """PCs make changes, and repeat those that got no answer, through any board."""
+        """PCs make changes, and repeat those that got no answer, through any node."""
         for _ in range(1 + int(3 * strength)):
             self.world.client(self.random.randrange(50, 1000))
 
@@ -175,7 +175,7 @@ class Faults:
         for me in self._ids:
             world.place(me, *self._somewhere())
         if self.random.random() < 0.3:
-            # Two boards that do not sense each other; all others hear both.
+            # Two nodes that do not sense each other; all others hear both.
             for me, x in zip(self._ids, (0, 180), strict=False):
                 world.place(me, x, 0)
             for me in self._ids[2:]:
@@ -226,7 +226,7 @@ class Faults:
         return self.random.choice(self._ids)
 
     def _someone(self):
-        """A board; more often the leader, as its failure does the most harm."""
+        """A node; more often the leader, as its failure does the most harm."""
         leader = self.world.leader()
         if leader is not None and self.random.random() < 0.4:
             return leader
@@ -242,7 +242,7 @@ class Faults:
 
     def _replace_leader(self):
         """Cut off the leader a little later, when all entries of its log are committed. Another
-        board becomes leader, and the old one does not know."""
+        node becomes leader, and the old one does not know."""
         self._quiet_until_us = self.world.now_us + _LEASE_US + _ELECTION_US
         self._later(_LEASE_US, self._isolate)
 
@@ -270,7 +270,7 @@ class Faults:
                 if bridge not in group:
                     group.append(bridge)
         if self.random.random() < 0.2:
-            # A star: all boards hear only one, which may lack entries.
+            # A star: all nodes hear only one, which may lack entries.
             hub = self._anyone()
             groups = [[hub, me] for me in self._ids if me != hub]
         leader = self.world.leader()
@@ -291,7 +291,7 @@ class Faults:
         return round(self.random.uniform(0, side_m), 1), round(self.random.uniform(0, side_m), 1)
 
     def _carry(self):
-        """Move a board, perhaps out of range."""
+        """Move a node, perhaps out of range."""
         x, y = self._somewhere()
         self.world.place(self._anyone(), 2 * x, 2 * y)
 
@@ -300,7 +300,7 @@ class Faults:
             self.world.crash(me)
 
     def _repair(self):
-        dead = [me for me in self._ids if not self.world.boards[me].alive]
+        dead = [me for me in self._ids if not self.world.nodes[me].alive]
         if dead:
             self.world.restart(self.random.choice(dead))
 
@@ -310,7 +310,7 @@ class Faults:
         self._later(delay_us, self._play_back, mean_ms)
 
     def _deliver_late(self, me):
-        """Some of the frames that were sent to board `me` in the last seconds arrive now."""
+        """Some of the frames that were sent to node `me` in the last seconds arrive now."""
         recorded = self.world.sent
         end = len(recorded)
         begin = max(0, end - self.random.randrange(1, _RECENT_FRAMES))
@@ -352,7 +352,7 @@ class Faults:
             self._write(self.random.choice(alive).id)
 
     def _write(self, me):
-        """The program of board `me` writes: often several changes at once, sometimes more than fit
+        """The program of node `me` writes: often several changes at once, sometimes more than fit
         into its session or the log."""
         for _ in range(self.random.choice(_AT_ONCE)):
             self._propose(me)
@@ -369,7 +369,7 @@ class Faults:
             self._silence(leader)
 
     def _restart_unheard(self):
-        """All boards restart and write at once. Nobody hears the next leader, not even its first
+        """All nodes restart and write at once. Nobody hears the next leader, not even its first
         entry."""
         for me in self._ids:
             self.world.crash(me)
@@ -378,16 +378,16 @@ class Faults:
         self._await_candidate(self.world.now_us + _DEPOSED_US)
 
     def _await_candidate(self, until_us):
-        for board in self.world.alive():
-            if board.raft.role == CANDIDATE:
-                self._silence(board.id)
+        for node in self.world.alive():
+            if node.raft.role == CANDIDATE:
+                self._silence(node.id)
                 self._later(self.random.randrange(_LEASE_US), self._hand_over)
                 return
         if self.world.now_us < until_us:
             self._later(_LOOK_US // 2, self._await_candidate, until_us)
 
     def _silence(self, me):
-        """For a while nobody hears board `me`. It hears the others, and goes on writing."""
+        """For a while nobody hears node `me`. It hears the others, and goes on writing."""
         for other in self._ids:
             if other != me:
                 self.world.cut(me, other)
@@ -409,20 +409,20 @@ class Faults:
         self.world.read(me, LINEARIZABLE if is_unsafe else level)
 
     def _wipe(self):
-        """A board's power is cut, then its flash is erased. Until the leader knows that it is
+        """A node's power is cut, then its flash is erased. Until the leader knows that it is
         silent, it may count on it in a change of members: so the flash is erased a little later."""
         me = self._anyone()
         self.world.crash(me)
-        boots = self.world.boards[me].boots
+        boots = self.world.nodes[me].boots
         self._later(_SILENT_US, self._wipe_if_dead, me, boots)
 
     def _wipe_if_dead(self, me, boots):
         """Erase its flash, unless too few voters would be left with their data for a majority: then
         there could never be a leader again."""
         world = self.world
-        if world.boards[me].alive or world.boards[me].boots != boots:
+        if world.nodes[me].alive or world.nodes[me].boots != boots:
             return
-        intact = [b.durable.identity for b in world.boards.values() if b.id != me]
+        intact = [b.durable.identity for b in world.nodes.values() if b.id != me]
         for configuration in world.checks.configurations():
             if sum(who in intact for who in configuration.voters) < configuration.majority:
                 return
@@ -449,7 +449,7 @@ class Faults:
         self._later(us - 1, self._read_at, leader)
 
     def _ask_but(self, leader):
-        others = [board.id for board in self.world.alive() if board.id != leader]
+        others = [node.id for node in self.world.alive() if node.id != leader]
         if others:
             self._propose(self.random.choice(others))
 
@@ -457,7 +457,7 @@ class Faults:
 def jump_clock(world, random: Random) -> None:
     """The clock of a random node jumps forward, or stands still."""
     jump = random.choice((world.advance_clock, world.stop_clock))
-    jump(random.choice(list(world.boards)), random.randrange(50, _JUMP_MAX_MS))
+    jump(random.choice(list(world.nodes)), random.randrange(50, _JUMP_MAX_MS))
 
 
 def flood(world, random: Random, ms: float, per_second: float) -> None:
@@ -466,7 +466,7 @@ def flood(world, random: Random, ms: float, per_second: float) -> None:
     numbers = [n for n, frame in enumerate(world.sent) if frame[1] == HELLO or frame[4] >= FIRST_PC]
 
     def play(number):
-        for me in world.boards:
+        for me in world.nodes:
             world.play_back(number, me)
 
     if numbers:
@@ -475,7 +475,7 @@ def flood(world, random: Random, ms: float, per_second: float) -> None:
 
 
 def settle(world):
-    """Repair radio, flash and power of all boards. Then there must be a leader, a write must
+    """Repair radio, flash and power of all nodes. Then there must be a leader, a write must
     succeed, and all databases must become equal. Raises Violation."""
     world.repair()
 
@@ -483,10 +483,10 @@ def settle(world):
         return world.leader() and world.checks.all_equal()
 
     demand(world, quiet, "a leader, equal logs")
-    demand(world, _committed_everywhere(world), "a write on every board")
+    demand(world, _committed_everywhere(world), "a write on every node")
 
     def one_program():
-        # To agree on it takes one more entry, which may not be on all boards yet.
+        # To agree on it takes one more entry, which may not be on all nodes yet.
         return len({b.driver.programs.runs for b in world.alive()}) == 1 and quiet()
 
     demand(world, one_program, "one program")
@@ -495,8 +495,8 @@ def settle(world):
 
 def _committed_everywhere(world):
     """A predicate that writes through the leader until a write succeeds. True once it is applied on
-    all boards."""
-    workload = Workload(world.boards[1].config.new_machine())
+    all nodes."""
+    workload = Workload(world.nodes[1].config.new_machine())
     tries = []
 
     def done():
@@ -514,10 +514,10 @@ def _committed_everywhere(world):
 def demand(world, predicate, what, limit_ms=LIVENESS_MS):
     """Let time pass until `predicate()`. Raises Violation if that takes more than `limit_ms`."""
     if not world.run_until_true(predicate, limit_ms):
-        boards = "; ".join(
-            "board %d term %d, %d/%d"
+        nodes = "; ".join(
+            "node %d term %d, %d/%d"
             % (b.id, b.raft.term, b.raft.applied_index, b.raft.log.last_index)
             for b in world.alive()
         )
         facts = "%d ms after the last fault, still missing: %s; leader %s; %s"
-        raise world.violation("liveness", facts % (limit_ms, what, world.leader(), boards))
+        raise world.violation("liveness", facts % (limit_ms, what, world.leader(), nodes))

@@ -1,6 +1,6 @@
 """Checks that the answers to all clients of a World fit together (host_ui.model.linearizable).
 
-The checks in tools.sim.checks look inside the boards; this one sees only what clients see.
+The checks in tools.sim.checks look inside the nodes; this one sees only what clients see.
 """
 
 from raftnow.host_ui.client.database import parsed_command
@@ -37,7 +37,7 @@ def _change(proposal, kind, place, arguments):
     if code is None or code != COMMITTED and code < REJECTED:
         code = UNKNOWN
     return Operation(
-        client="b%d" % proposal.board,
+        client="b%d" % proposal.node,
         kind=kind,
         place=place,
         arguments=arguments,
@@ -49,12 +49,12 @@ def _change(proposal, kind, place, arguments):
 
 def _read(reading):
     return Operation(
-        client="b%d" % reading.board,
+        client="b%d" % reading.node,
         kind="read",
         called_us=reading.at_us,
         returned_us=reading.answered_us,
         value=reading.values,
         level=reading.level,
-        board=reading.board,
+        node=reading.node,
         boot=reading.boot,
     )

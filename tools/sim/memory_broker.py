@@ -23,7 +23,7 @@ def is_legal_topic(topic: str) -> bool:
 
 
 class Router:
-    """The Wi-Fi of one board, and its way into the home. `home`: the Broker that is there;
+    """The Wi-Fi of one node, and its way into the home. `home`: the Broker that is there;
     `clock()`: ms. Whoever looks for the router does not hear the cluster meanwhile."""
 
     def __init__(self, home, clock):
@@ -87,7 +87,7 @@ class Broker:
         self.reason = 0
         self.kept = {}
         self.said = []  # (topic, text), in order
-        self.most_at_once = 0  # bytes that a board has sent without a ping behind them
+        self.most_at_once = 0  # bytes that a node has sent without a ping behind them
         self.served_by = None
         self._asked = []  # (number, topic, text) that nobody has acknowledged
         self._number = 0
@@ -111,7 +111,7 @@ class Broker:
         return len(self._asked)
 
     def in_hand(self):
-        """How many changes the board has read, and has not acknowledged."""
+        """How many changes the node has read, and has not acknowledged."""
         return len(self._asked) - self._connection().count_unread(b"/set")
 
     def disconnect(self, reason: int) -> None:
@@ -169,7 +169,7 @@ class _Stream:
         self._broker = broker
         self.sent_ms = self.keep_alive_s = 0
         self.is_stalled = False  # the broker reads nothing, and the socket's buffer is full
-        self._to_board = b""
+        self._to_node = b""
         self._to_broker = b""
         self._unpinged = 0  # bytes that a chip's Wi-Fi may have to keep
 
@@ -179,7 +179,7 @@ class _Stream:
         self.send_raw(bytes([kind] + length) + body)
 
     def send_raw(self, data: bytes) -> None:
-        self._to_board += data
+        self._to_node += data
 
     def deliver(self, flags, number, topic, text):
         data = topic.encode()
@@ -190,12 +190,12 @@ class _Stream:
         return True
 
     def count_unread(self, part):
-        return self._to_board.count(part)
+        return self._to_node.count(part)
 
     def read(self):
         """Packets come in pieces, and many at once."""
         self._broker.check_keep_alive(self)
-        data, self._to_board = self._to_board[:507], self._to_board[507:]
+        data, self._to_node = self._to_node[:507], self._to_node[507:]
         return data
 
     def write(self, data):

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from raftnow.firmware.radio.airtime import FAR, FARTHEST, FAST
 
-MBITS = {FAST: 6, FAR: 1, FARTHEST: 0.25}  # Mbit/s, by the rate in a board's config
+MBITS = {FAST: 6, FAR: 1, FARTHEST: 0.25}  # Mbit/s, by the rate in a node's config
 
 
 class Rate(NamedTuple):

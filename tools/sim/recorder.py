@@ -1,12 +1,12 @@
 """Records the frames of a simulated cluster, for the viewer."""
 
 from raftnow.host_ui.client.client import HeardFrame
-from raftnow.host_ui.model.board_state import BoardState
 from raftnow.host_ui.model.logs import Log
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import FOLLOWER
-from raftnow.tools.sim.board import codec_of
+from raftnow.tools.sim.node import codec_of
 
 # Actions that the viewer shows in its picture, with its names for them.
 _ORDERS = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
@@ -15,19 +15,19 @@ _UNTOLD = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplic
 
 
 class Recorder:
-    """Records in `live` all frames that are sent in `world`, by boards, clients and attackers. It
-    starts with what the boards have on flash, and does not change the run."""
+    """Records in `live` all frames that are sent in `world`, by nodes, clients and attackers. It
+    starts with what the nodes have on flash, and does not change the run."""
 
     def __init__(self, world):
-        config = next(iter(world.boards.values())).config
+        config = next(iter(world.nodes.values())).config
         self._codec = codec_of(config, 0, 0)
         now_ms = world.now_us // 1000
         self.live = Live(config.cluster, now_ms)
-        for me, board in world.boards.items():
-            log = Log.piece(0, 0, board.durable.terms)
-            known = BoardState(me, now_ms, role=FOLLOWER, term=board.durable.term, log=log)
+        for me, node in world.nodes.items():
+            log = Log.piece(0, 0, node.durable.terms)
+            known = NodeState(me, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
             known.last_index = known.durable_index = log.last
-            self.live.model.boards[me] = known
+            self.live.model.nodes[me] = known
         self.live.copies[0].model = self.live.model.copy()
         self._world = world
         world.on_frame = self._hear

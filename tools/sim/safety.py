@@ -27,13 +27,13 @@ class Seen:
 
 
 class SafetyChecks:
-    """What all cores have done so far. A subclass knows the boards: it must define `broken`,
+    """What all cores have done so far. A subclass knows the nodes: it must define `broken`,
     `holders` and `others`."""
 
     def __init__(self):
-        self.leaders = {}  # term -> number of the board
-        self.committed = []  # all committed entries; the first board to commit one defines it
-        self.committed_in = []  # for each of them, the term of that board at that moment
+        self.leaders = {}  # term -> number of the node
+        self.committed = []  # all committed entries; the first node to commit one defines it
+        self.committed_in = []  # for each of them, the term of that node at that moment
         self.entries = {}  # (index, term) -> (entry, term of the entry before it)
         self.counts = Counter()  # how often each kind of event has happened
         self._known_changes = set()  # (index, term) of configurations that were checked
@@ -43,25 +43,25 @@ class SafetyChecks:
         raise NotImplementedError
 
     def holders(self, index, term):
-        """The identities of the boards that have this entry on flash."""
+        """The identities of the nodes that have this entry on flash."""
         raise NotImplementedError
 
     def others(self):
-        """(number, core) of all boards that have power."""
+        """(number, core) of all nodes that have power."""
         raise NotImplementedError
 
     def judge(self, me, raft, seen, durable_term):
-        """Check the core `raft` of board `me` after a step. `seen` is its state before the step,
+        """Check the core `raft` of node `me` after a step. `seen` is its state before the step,
         and is updated. `durable_term`: the term on its flash."""
         log = raft.log
         if raft.term < seen.term:
-            what = "the term of board %d fell from %d to %d"
+            what = "the term of node %d fell from %d to %d"
             self.broken("monotonicity", what, me, seen.term, raft.term)
         if raft.commit_index < seen.commit_index:
-            what = "the commit index of board %d fell from %d to %d"
+            what = "the commit index of node %d fell from %d to %d"
             self.broken("monotonicity", what, me, seen.commit_index, raft.commit_index)
         if raft.commit_index > log.last_index:
-            what = "board %d commits up to %d, its log ends at %d"
+            what = "node %d commits up to %d, its log ends at %d"
             self.broken("state machine safety", what, me, raft.commit_index, log.last_index)
         leads = raft.role == LEADER
         leads_on = leads and seen.role == LEADER and raft.term == seen.term
@@ -82,9 +82,9 @@ class SafetyChecks:
         seen.commit_index = raft.commit_index
 
     def leads(self, term, me):
-        """Board `me` leads `term`."""
+        """Node `me` leads `term`."""
         if self.leaders.setdefault(term, me) != me:
-            what = "boards %d and %d both lead term %d"
+            what = "nodes %d and %d both lead term %d"
             self.broken("election safety", what, self.leaders[term], me, term)
 
     def _stable_candidate(self, me: int, raft: Raft, seen: Seen) -> None:
@@ -97,7 +97,7 @@ class SafetyChecks:
             self.broken("stable candidate", what, me, before, raft.term, after)
 
     def _append_only(self, me, raft, seen, leads_on):
-        """No board removes committed entries, and a leader removes no entry at all."""
+        """No node removes committed entries, and a leader removes no entry at all."""
         log = raft.log
         keeps = len(seen.entries) if leads_on else seen.commit_index
         name = "leader append-only" if leads_on else "state machine safety"
@@ -122,17 +122,17 @@ class SafetyChecks:
             entry = log.entry(index)
             known = (entry, before)
             if entry[0] <= durable_term:
-                # A newer entry is not yet on flash: a power cut may remove it, and no board has
+                # A newer entry is not yet on flash: a power cut may remove it, and no node has
                 # heard of it.
                 known = self.entries.setdefault((index, entry[0]), known)
             if known != (entry, before):
-                what = "board %d holds %s behind term %d at index %d, elsewhere it is %s behind %d"
+                what = "node %d holds %s behind term %d at index %d, elsewhere it is %s behind %d"
                 self.broken("log matching", what, me, entry, before, index, *known)
             if entry[1] == CONFIGURATION and (index, entry[0]) not in self._known_changes:
                 self._known_changes.add((index, entry[0]))
                 self._one_voter_changes(me, raft, index, entry)
             if entry[0] > raft.term or entry[0] < before:
-                what = "board %d in term %d holds an entry of term %d behind one of %d, index %d"
+                what = "node %d in term %d holds an entry of term %d behind one of %d, index %d"
                 self.broken("log matching", what, me, raft.term, entry[0], before, index)
             before = entry[0]
             seen.entries.append(entry)
@@ -144,7 +144,7 @@ class SafetyChecks:
         after = membership.decode(entry[2]).voters
         changed = [who for who in before + after if (who in before) != (who in after)]
         if len(changed) > 1:
-            what = "board %d holds a configuration at index %d that changes the voters %s at once"
+            what = "node %d holds a configuration at index %d that changes the voters %s at once"
             self.broken("membership", what, me, index, [spell(who) for who in changed])
 
     def _complete(self, me, raft, index):
@@ -153,7 +153,7 @@ class SafetyChecks:
         log, entry = raft.log, self.committed[index - 1]
         if index > log.base_index and (log.last_index < index or log.entry(index) != entry):
             held = log.entry(index) if index <= log.last_index else "nothing"
-            what = "board %d leads term %d with %s at index %d, committed in term %d was %s"
+            what = "node %d leads term %d with %s at index %d, committed in term %d was %s"
             facts = (me, raft.term, held, index, self.committed_in[index - 1], entry)
             self.broken("leader completeness", what, *facts)
 
@@ -162,7 +162,7 @@ class SafetyChecks:
         entry = seen.entries[index - 1]
         if index <= len(self.committed):
             if self.committed[index - 1] != entry:
-                what = "board %d commits %s at index %d, elsewhere %s is committed there"
+                what = "node %d commits %s at index %d, elsewhere %s is committed there"
                 facts = (me, entry, index, self.committed[index - 1])
                 self.broken("state machine safety", what, *facts)
             return
@@ -173,7 +173,7 @@ class SafetyChecks:
             if counted.voters and len(voters) >= counted.majority:
                 break
         else:
-            what = "board %d commits entry %d of term %d, which is on the flash of %s only"
+            what = "node %d commits entry %d of term %d, which is on the flash of %s only"
             facts = (me, index, entry[0], ", ".join(map(spell, holders)) or "nobody")
             self.broken("durable majority", what, *facts)
         self.committed.append(entry)

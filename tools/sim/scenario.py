@@ -1,4 +1,4 @@
-"""Scenario files: commands for simulated boards, and what they print. docs/teaching.md explains
+"""Scenario files: commands for simulated nodes, and what they print. docs/teaching.md explains
 them.
 
     scenario = Scenario(path)
@@ -109,7 +109,7 @@ class Scenario:
 
         self.played(tell)
         if recorder is None:
-            raise ScenarioError("%s has no boards: begin with 'boards 5'" % self.path)
+            raise ScenarioError("%s has no nodes: begin with 'nodes 5'" % self.path)
         return recorder.live
 
     def _tell(self, recorder, runner, command, *words):

@@ -1,4 +1,4 @@
-"""The commands of scenarios that print the state of the boards, and the names of frames."""
+"""The commands of scenarios that print the state of the nodes, and the names of frames."""
 
 from abc import ABC, abstractmethod
 from itertools import groupby
@@ -70,32 +70,32 @@ class ScenarioOutput(ABC):
 
     @form("logs")
     def logs(self):
-        """Print the terms of the entries in each board's log; committed ones are in brackets, and
+        """Print the terms of the entries in each node's log; committed ones are in brackets, and
         `s` is an entry that is only in a snapshot. `*` is the leader, `.` a follower, `?` a
-        candidate, `~` one that asks first (pre-vote), `x` a board without power: it shows what is
+        candidate, `~` one that asks first (pre-vote), `x` a node without power: it shows what is
         on its flash. Long logs are shown as `1x40`."""
-        rows = [(b, *_terms(b)) for b in self.world.boards.values()]
+        rows = [(b, *_terms(b)) for b in self.world.nodes.values()]
         told = _runs if max(len(terms) for _, terms, _ in rows) > _LONG_LOG else _each
         lines = []
-        for board, terms, commit in rows:
-            glyph = _GLYPHS[board.raft.role] if board.alive else "x"
+        for node, terms, commit in rows:
+            glyph = _GLYPHS[node.raft.role] if node.alive else "x"
             committed = "[%s]" % told(terms[:commit]) if commit else " "
-            line = "%d %s %s%s" % (board.id, glyph, committed, told(terms[commit:]))
+            line = "%d %s %s%s" % (node.id, glyph, committed, told(terms[commit:]))
             lines.append(line.rstrip())
         return lines
 
     @form("state")
     def state(self):
         """Print role, term, vote, leader, commit index, applied index and last index of each
-        board."""
+        node."""
         lines = ["  role           term  vote  leader  commit  applied  last"]
-        for board in self.world.boards.values():
-            if not board.alive:
-                lines.append("%d off" % board.id)
+        for node in self.world.nodes.values():
+            if not node.alive:
+                lines.append("%d off" % node.id)
                 continue
-            raft = board.raft
+            raft = node.raft
             facts = (raft.term, raft.vote & 0xFF or "-", raft.leader or "-", raft.commit_index)
-            facts = (board.id, ROLE_NAMES[raft.role]) + facts
+            facts = (node.id, ROLE_NAMES[raft.role]) + facts
             facts += (raft.applied_index, raft.log.last_index)
             lines.append("%d %-14s %4d  %4s  %6s  %6d  %7d  %4d" % facts)
         return lines
@@ -106,7 +106,7 @@ class ScenarioOutput(ABC):
         me = self.world.leader()
         if me is None:
             return ["nobody leads"]
-        raft = self.world.boards[me].raft
+        raft = self.world.nodes[me].raft
         lines = ["%d leads, its log ends at %d" % (me, raft.log.last_index)]
         for who, follower in raft.followers.items():
             behind = ", gets frames of its own" if follower.is_behind() else ""
@@ -132,24 +132,24 @@ class ScenarioOutput(ABC):
             text = _outcome(read.code)
             if read.code == COMMITTED:
                 text = "%s, entry %d applied" % (_listed(read.values), read.index)
-            lines.append("%d: %s" % (read.board, text))
+            lines.append("%d: %s" % (read.node, text))
         return lines or ["nobody read"]
 
     @form("members")
     def members(self):
-        """Print the members that each board's log names: voters, then learners in brackets. `3.2`
-        is the second board with number 3. `x`: the board has no power; `!`: it has not joined."""
+        """Print the members that each node's log names: voters, then learners in brackets. `3.2`
+        is the second node with number 3. `x`: the node has no power; `!`: it has not joined."""
         return _together(
             (
                 b.id,
                 "x" if not b.alive else "!" if b.running.lost else _spelled(b.raft.configuration),
             )
-            for b in self.world.boards.values()
+            for b in self.world.nodes.values()
         )
 
     @form("database")
     def database(self):
-        """Print the database of each board that has power: the values from place 0 on; `7=1` is
+        """Print the database of each node that has power: the values from place 0 on; `7=1` is
         place 7."""
         databases = self.world.databases()
         return _together((me, _listed(values)) for me, values in databases.items())
@@ -198,12 +198,12 @@ def _outcome(code):
 
 
 def _together(told):
-    """Lines such as `1 2 3: text`, from pairs (board, text): boards with the same text share a
+    """Lines such as `1 2 3: text`, from pairs (node, text): nodes with the same text share a
     line."""
-    boards = {}
+    nodes = {}
     for me, text in told:
-        boards.setdefault(text, []).append(str(me))
-    return ["%s: %s" % (" ".join(ids), text) for text, ids in boards.items()]
+        nodes.setdefault(text, []).append(str(me))
+    return ["%s: %s" % (" ".join(ids), text) for text, ids in nodes.items()]
 
 
 def _spelled(configuration):
@@ -212,12 +212,12 @@ def _spelled(configuration):
     return voters + (" [%s]" % learners if learners else "") or "nobody"
 
 
-def _terms(board) -> tuple[list[int | str], int]:
+def _terms(node) -> tuple[list[int | str], int]:
     """(terms of the log's entries, number of committed entries). An entry that is only in a
-    snapshot is 's'. Without power: what is on the board's flash."""
-    if not board.alive:
-        return ["s"] * board.durable.base + board.durable.terms, 0
-    raft = board.raft
+    snapshot is 's'. Without power: what is on the node's flash."""
+    if not node.alive:
+        return ["s"] * node.durable.base + node.durable.terms, 0
+    raft = node.raft
     terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
     return ["s" if term is None else term for term in terms], raft.commit_index
 

@@ -1,6 +1,6 @@
 """Parses the lines of a scenario. Each command has one or more forms, such as `stall A TIME`.
 
-Words in capitals are arguments. `A..` is one board, several, or `all`: the command then runs for
+Words in capitals are arguments. `A..` is one node, several, or `all`: the command then runs for
 each of them.
 """
 
@@ -52,15 +52,15 @@ def _write_groups(groups):
     return " | ".join(" ".join(map(str, group)) for group in groups)
 
 
-_BOARD = _Kind(r"\d+", "1", None, str)  # _meant() reads it, as it knows which boards there are
-_OTHER = _BOARD._replace(example="3")
+_NODE = _Kind(r"\d+", "1", None, str)  # _meant() reads it, as it knows which nodes there are
+_OTHER = _NODE._replace(example="3")
 _ANY = _OTHER._replace(pattern=r"\*|\d+")
 _NUMBER = _Kind(r"-?\d+", "2", int, str)
 _METRES = _Kind(r"-?\d+(?:\.\d+)?", "2.5", float, "%.1f".__mod__)
 _KINDS = {
-    "A": _BOARD,
+    "A": _NODE,
     "B": _OTHER,
-    "A..": _BOARD._replace(pattern=r"all|\d+(?: \d+)*"),
+    "A..": _NODE._replace(pattern=r"all|\d+(?: \d+)*"),
     "FROM": _ANY,
     "TO": _ANY,
     "N": _NUMBER,
@@ -100,15 +100,15 @@ def _pattern(form):
     return re.compile(_CAPITALS.sub(lambda name: "(%s)" % _KINDS[name[0]].pattern, form))
 
 
-def find(table: dict[str, Any], line: str, boards: list[int] | None) -> tuple[Any, list]:
+def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any, list]:
     """Find the first form in `table` that fits `line`. Returns its value, and a list of argument
-    tuples: one for each board that `A..` names. Raises CommandError."""
+    tuples: one for each node that `A..` names. Raises CommandError."""
     for form, value in table.items():
         found = _pattern(form).fullmatch(line)
         if found is not None:
             names = _CAPITALS.findall(form)
             said = zip(names, found.groups(), strict=True)
-            return value, list(product(*[_meant(name, text, boards) for name, text in said]))
+            return value, list(product(*[_meant(name, text, nodes) for name, text in said]))
     examples = [_CAPITALS.sub(lambda name: _KINDS[name[0]].example, form) for form in table]
     raise CommandError("'%s' is not understood: say '%s'" % (line, "' or '".join(examples)))
 
@@ -120,16 +120,16 @@ def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
     return _CAPITALS.sub(lambda name: _KINDS[name[0]].write(next(given)), form)
 
 
-def _meant(name, text, boards):
-    """The values of the argument `name`, written as `text`: several if it names several boards."""
+def _meant(name, text, nodes):
+    """The values of the argument `name`, written as `text`: several if it names several nodes."""
     if read := _KINDS[name].read:
         return [read(text)]
-    if not boards:
-        raise CommandError("there are no boards yet: begin with 'boards 5'")
+    if not nodes:
+        raise CommandError("there are no nodes yet: begin with 'nodes 5'")
     if text == "*":
         return [None]
-    named = boards if text == "all" else [int(word) for word in text.split()]
+    named = nodes if text == "all" else [int(word) for word in text.split()]
     for me in named:
-        if me not in boards:
-            raise CommandError("there is no board '%d', there are 1..%d" % (me, len(boards)))
+        if me not in nodes:
+            raise CommandError("there is no node '%d', there are 1..%d" % (me, len(nodes)))
     return named

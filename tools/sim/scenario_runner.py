@@ -1,6 +1,6 @@
 """Runs the commands of scenarios (docs/teaching.md).
 
-Each method with a `form` is a command, and its docstring is its manual. Commands that change boards
+Each method with a `form` is a command, and its docstring is its manual. Commands that change nodes
 or the radio are in tools.sim.actions, those that print are in tools.sim.scenario_output.
 """
 
@@ -25,7 +25,7 @@ from raftnow.tools.sim.world import World
 
 LIMIT_MS = 5000  # how long `until` waits at most
 ELECTION_LIMIT_MS = 2000
-_OF_WORLD = ("seed", "boot_spread_ms", "drift_ppm")  # settings of the World, not of its boards
+_OF_WORLD = ("seed", "boot_spread_ms", "drift_ppm")  # settings of the World, not of its nodes
 _FLASHED = r"(?:term (\d+) )?(?:vote (\d+) )?log((?: \d+(?:x\d+)?)*)"
 _CHANGES = {"set": set_command, "add": add_command, "cas": cas_command}
 
@@ -37,7 +37,7 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
         raise CommandError(
             "unknown command '%s'; there are %s" % (name, ", ".join(sorted(COMMANDS)))
         )
-    command, found = find(COMMANDS[name], line, runner.given and list(runner.given.boards))
+    command, found = find(COMMANDS[name], line, runner.given and list(runner.given.nodes))
     done_to = runner.world if command in vars(Actions).values() else runner
     printed = []
     for arguments in found:
@@ -53,41 +53,41 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
 
 
 class _Events:
-    """What boards did by themselves: stand for election, lead, step down, lose power in a write."""
+    """What nodes did by themselves: stand for election, lead, step down, lose power in a write."""
 
     def __init__(self):
         self._lines = []
-        self._before = {}  # board -> (role, term), once it has changed
+        self._before = {}  # node -> (role, term), once it has changed
 
     def take(self):
         lines, self._lines = self._lines, []
         return lines
 
-    def changed(self, board):
-        now = (board.raft.role, board.raft.term)
-        before = self._before.get(board.id, (FOLLOWER, 0))
-        self._before[board.id] = now
+    def changed(self, node):
+        now = (node.raft.role, node.raft.term)
+        before = self._before.get(node.id, (FOLLOWER, 0))
+        self._before[node.id] = now
         if now == before:
             return
-        stands = "%d stands for term %d" % (board.id, now[1])
+        stands = "%d stands for term %d" % (node.id, now[1])
         if now[0] == CANDIDATE:
             self._lines.append(stands)
         elif now[0] == LEADER:
             if stands in self._lines:
                 self._lines.remove(stands)
-            self._lines.append("%d leads term %d" % (board.id, now[1]))
+            self._lines.append("%d leads term %d" % (node.id, now[1]))
         elif before[0] == LEADER:
-            self._lines.append("%d steps down" % board.id)
+            self._lines.append("%d steps down" % node.id)
 
-    def died(self, board, how):
-        self._before.pop(board.id, None)
+    def died(self, node, how):
+        self._before.pop(node.id, None)
         if how != "power off":
-            self._lines.append("%d: %s" % (board.id, how))
+            self._lines.append("%d: %s" % (node.id, how))
 
 
 @dataclass
 class _Rule:
-    """Frames of `kind` from `src` to `dst` (None: any board) do not arrive: the next `count` of
+    """Frames of `kind` from `src` to `dst` (None: any node) do not arrive: the next `count` of
     them, or all if `count` is None."""
 
     keep: bool  # True: the frame can be released later; False: it is lost
@@ -113,46 +113,46 @@ _CONDITIONS = {
         a.code is not None for _, all_ in runner._proposed for a in all_
     ),
     "equal": lambda runner: _all_equal(runner.world),
-    "A leads": lambda runner, a: _has_role(runner.world.boards[a], LEADER),
+    "A leads": lambda runner, a: _has_role(runner.world.nodes[a], LEADER),
     "A votes": lambda runner, a: all(
         b.driver.lost or b.raft.configuration.find(a)[1] == VOTER for b in runner.world.alive()
     ),
     "A belongs": lambda runner, a: (
-        runner.world.boards[a].alive and not runner.world.boards[a].driver.lost
+        runner.world.nodes[a].alive and not runner.world.nodes[a].driver.lost
     ),
     "A commits N": lambda runner, a, index: (
-        runner.world.boards[a].alive and runner.world.boards[a].raft.commit_index >= index
+        runner.world.nodes[a].alive and runner.world.nodes[a].raft.commit_index >= index
     ),
-    "A holds N of T": lambda runner, a, *entry: runner.world.boards[a].durable.holds(*entry),
+    "A holds N of T": lambda runner, a, *entry: runner.world.nodes[a].durable.holds(*entry),
 }
 
 
-def _has_role(board, role):
-    return board.alive and board.raft.role == role
+def _has_role(node, role):
+    return node.alive and node.raft.role == role
 
 
 def _all_equal(world):
-    rafts = [board.raft for board in world.alive()]
+    rafts = [node.raft for node in world.alive()]
     ends = {(r.log.last_index, r.log.last_term, r.applied_index) for r in rafts}
     equal = len(ends) == 1 and rafts[0].applied_index == rafts[0].log.last_index
     return equal and world.leader() is not None
 
 
 class ScenarioRunner(ScenarioOutput):
-    """The boards of one scenario, and its commands."""
+    """The nodes of one scenario, and its commands."""
 
     def __init__(self):
-        self.given = None  # the World; its boards may not have started yet
+        self.given = None  # the World; its nodes may not have started yet
         self.events = _Events()
         self._frames = []
         self._shown = 0  # how many of _frames the command `frames` has printed
         self._held = []  # (SentFrame, receiver), the oldest first
         self._rules = []
-        self._proposed = []  # ("board, command", a Proposal for each value)
+        self._proposed = []  # ("node, command", a Proposal for each value)
 
     @property
     def world(self) -> World:
-        """The World, with its boards started."""
+        """The World, with its nodes started."""
         world = self._world
         if not world.events:
             world.run(0)
@@ -160,36 +160,36 @@ class ScenarioRunner(ScenarioOutput):
 
     @property
     def _world(self) -> World:
-        """The World, whose boards may not have started yet."""
+        """The World, whose nodes may not have started yet."""
         if self.given is None:
-            raise CommandError("there are no boards yet: begin with 'boards 5'")
+            raise CommandError("there are no nodes yet: begin with 'nodes 5'")
         return self.given
 
-    # The boards.
+    # The nodes.
 
-    @form("boards N", "boards N WORDS")
-    def boards(self, count, words=()):
-        """Make N boards. They start at the first command that is not `flash`. They are members with
-        empty logs; with `blank`, they are new boards that were never switched on. Then
-        `name=value`: a setting of a board's config, or `seed`, `boot_spread_ms` (0: all start at
+    @form("nodes N", "nodes N WORDS", "boards N", "boards N WORDS")
+    def nodes(self, count, words=()):
+        """Make N nodes. They start at the first command that is not `flash`. They are members with
+        empty logs; with `blank`, they are new nodes that were never switched on. Then
+        `name=value`: a setting of a node's config, or `seed`, `boot_spread_ms` (0: all start at
         once) or `drift_ppm` (0: all clocks run alike)."""
         joined = "blank" not in words[:1]
         settings = dict(_setting(word) for word in words[0 if joined else 1 :])
         given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}
         given = {"seed": 1, "boot_spread_ms": 0, **given}
         self.given = World(
-            **given, boards=count, settings=settings, joined=joined, watcher=self.events
+            **given, nodes=count, settings=settings, joined=joined, watcher=self.events
         )
         self.given.air.reach = self._reached
 
     @form("flash A WORDS")
     def flash(self, me, words):
-        """`flash A [term T] [vote V] log 1 1 2x40`: board A starts with this log on its flash. The
+        """`flash A [term T] [vote V] log 1 1 2x40`: node A starts with this log on its flash. The
         numbers are the terms of the entries; `2x40` is forty entries of term 2. Without `term`, the
         term is that of the last entry."""
-        board = self._world.boards[me]
-        if board.boots:
-            raise CommandError("board %d has started: put 'flash' right after 'boards'" % me)
+        node = self._world.nodes[me]
+        if node.boots:
+            raise CommandError("node %d has started: put 'flash' right after 'nodes'" % me)
         said = re.fullmatch(_FLASHED, " ".join(words))
         if said is None:
             raise CommandError("write 'flash A [term T] [vote V] log' and the terms of the entries")
@@ -199,7 +199,7 @@ class ScenarioRunner(ScenarioOutput):
             terms += [int(term)] * int(times or 1)
         if terms != sorted(terms):
             raise CommandError("in a log, no term is lower than the one before: sort them")
-        journal = Journal(board.open_store())
+        journal = Journal(node.open_store())
         journal.recover()
         vote = said[2] and identity(int(said[2]), 1)
         journal.hard_state(max([int(said[1] or 0)] + terms), vote or 0)
@@ -215,14 +215,14 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("run TIME")
     def run(self, ms):
-        """Let time pass. Prints which boards stand for election, lead and step down."""
+        """Let time pass. Prints which nodes stand for election, lead and step down."""
         self.world.run(ms)
 
     @form("until WORDS within TIME", "until WORDS")
     def until(self, words, limit_ms=LIMIT_MS):
-        """Let time pass until this is true, at most 5 s. `leader`: a board leads. `A leads`.
+        """Let time pass until this is true, at most 5 s. `leader`: a node leads. `A leads`.
         `A holds N of T`: entry N of term T is on A's flash. `A commits N`. `answered`: all
-        proposals have an answer. `equal`: all boards with power have applied the same log. `A
+        proposals have an answer. `equal`: all nodes with power have applied the same log. `A
         votes`: A is a voter in all logs. `A belongs`: A is a member."""
         if not self.world.run_until_true(self._condition(words), limit_ms):
             return ["not within %d ms" % limit_ms]
@@ -237,26 +237,26 @@ class ScenarioRunner(ScenarioOutput):
         return ["yes" if self._condition(words)() else "no"]
 
     def _condition(self, words):
-        condition, (found,) = find(_CONDITIONS, " ".join(words), list(self.world.boards))
+        condition, (found,) = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
         return lambda: condition(self, *found)
 
     @form("elect A")
     def elect(self, me):
         """Let A become the leader: only its election timer runs out. Waits at most 2 s."""
         chosen = self._alive(me)
-        for board in self.world.alive():
-            self.timer(board.id, 0 if board is chosen else ELECTION_LIMIT_MS)
+        for node in self.world.alive():
+            self.timer(node.id, 0 if node is chosen else ELECTION_LIMIT_MS)
         if not self.world.run_until_true(lambda: _has_role(chosen, LEADER), ELECTION_LIMIT_MS):
             return ["%d does not lead within %d ms" % (me, ELECTION_LIMIT_MS)]
 
     @form("timeout A..")
     def timeout(self, me):
-        """The board's election timer runs out now."""
+        """The node's election timer runs out now."""
         self.timer(me, 0)
 
     @form("timer A.. TIME")
     def timer(self, me, ms):
-        """The board's election timer runs out after this time, unless something restarts it."""
+        """The node's election timer runs out after this time, unless something restarts it."""
 
         self.world.touch(self._alive(me).id, lambda raft: raft.stand_in(int(ms)))
 
@@ -264,7 +264,7 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("propose A WORDS")
     def propose(self, me, words):
-        """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: the program on board A
+        """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: the program on node A
         changes the database. `set 2 1..9` makes nine changes, one after another, and so does
         `set 1..9 2`."""
         if len(words) < 2 or words[0] not in _CHANGES:
@@ -294,14 +294,14 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("settle")
     def settle(self):
-        """Repair radio, flash and power of all boards, and stop all clients. Then there must be a
+        """Repair radio, flash and power of all nodes, and stop all clients. Then there must be a
         leader, a write must succeed, and all databases must become equal."""
         settle(self.world)
 
     @form("drop KIND FROM -> TO", "drop COUNT KIND FROM -> TO")
     def drop(self, *frames):
         """`drop Ack 3 -> 1`, `drop next Ack 3 -> *`, `drop next 2 Ack * -> *`: these frames get
-        lost. `*` is any kind or any board."""
+        lost. `*` is any kind or any node."""
         self._rule(False, *frames)
 
     @form("hold KIND FROM -> TO", "hold COUNT KIND FROM -> TO")
@@ -331,42 +331,42 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("play back KIND FROM -> TO", "play back WHICH KIND FROM -> TO")
     def play_back(self, *frames):
-        """`play back Ack 3 -> 1`: board 1 hears the last such frame of board 3 again. `play back
-        all * * -> *`: all boards hear all frames again."""
+        """`play back Ack 3 -> 1`: node 1 hears the last such frame of node 3 again. `play back
+        all * * -> *`: all nodes hear all frames again."""
         *which, kind, src, dst = frames
         check_kind(kind)
         found = [f for f in self._frames if f.fits(kind) and src in (None, f.src)]
         if not found:
             raise CommandError("no such frame was sent yet")
         for frame in found[which[0] if which else LAST]:
-            for me in [dst] if dst else self.world.boards:
+            for me in [dst] if dst else self.world.nodes:
                 if me != frame.src:
                     self.world.deliver(me, frame.raw)
 
     # Helpers
 
     def _alive(self, me):
-        board = self.world.boards[me]
-        if not board.alive:
-            raise CommandError("board %d has no power: 'restart %d' first" % (me, me))
-        return board
+        node = self.world.nodes[me]
+        if not node.alive:
+            raise CommandError("node %d has no power: 'restart %d' first" % (me, me))
+        return node
 
     def _reached(self, sent, stations):
-        """Record a frame that a board sends, and apply `drop` and `hold`. Returns the stations that
+        """Record a frame that a node sends, and apply `drop` and `hold`. Returns the stations that
         it reaches now."""
-        boards = self._world.by_mac
-        if sent.sender.mac not in boards:
+        nodes = self._world.by_mac
+        if sent.sender.mac not in nodes:
             return stations  # a client sent it
         frame = SentFrame(sent.token, self._world.message_of(sent.token))
         self._frames.append(frame)
         for rule in self._rules:
-            taken = [s for s in stations if s.mac in boards and rule.takes(frame, boards[s.mac].id)]
+            taken = [s for s in stations if s.mac in nodes and rule.takes(frame, nodes[s.mac].id)]
             if taken:
                 if rule.count:
                     rule.count -= 1
                 stations = [station for station in stations if station not in taken]
                 if rule.keep:
-                    self._held += [(frame, boards[station.mac].id) for station in taken]
+                    self._held += [(frame, nodes[station.mac].id) for station in taken]
         return stations
 
 

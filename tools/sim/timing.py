@@ -21,7 +21,7 @@ TABLE = {
     "entry": Part(40, "each log entry of a frame, read or written", "3,000 instructions"),
     "handle": Part(1060, "the core's work for a frame", "79,000 instructions"),
     "encode": Part(1230, "a frame that is made and signed", "93,000 instructions"),
-    "own": Part(650, "a command of the board's own program", "49,000 instructions"),
+    "own": Part(650, "a command of the node's own program", "49,000 instructions"),
     "core": Part(1340, "a log entry: core, log and journal", "100,000 instructions"),
     "command": Part(280, "each command in a log entry", "21,000 instructions"),
     "work": Part(790, "a turn of the loop with work", "60,000 instructions"),
@@ -35,7 +35,7 @@ TABLE = {
     "collect": Part(2500, "a garbage collection without PSRAM", "1.8-2.5 ms"),
 }
 SECTORS = 64  # flash sectors of the partition `raft` that `make flash` makes: 256 KB
-COLLECT_AFTER = 60_000  # bytes of garbage after which it is collected: the free heap of a board
+COLLECT_AFTER = 60_000  # bytes of garbage after which it is collected: the free heap of a node
 GARBAGE = 600  # bytes of garbage for each frame, about
 TICK_US = 10_000  # a loop that sleeps can wake up this often: a tick of FreeRTOS
 TURN_MS = 10  # firmware.node runs at least this often
@@ -47,102 +47,102 @@ LOOPS = (SPINS, SLEEPS)
 
 
 class Timing:
-    """How fast boards are. `loop`: SPINS (it never sleeps) or SLEEPS (between two ticks)."""
+    """How fast nodes are. `loop`: SPINS (it never sleeps) or SLEEPS (between two ticks)."""
 
     def __init__(self, loop=SPINS):
         self.loop = loop
 
-    def slow_down(self, board, driver):
-        """From now on, the work of `driver` takes time on `board`."""
+    def slow_down(self, node, driver):
+        """From now on, the work of `driver` takes time on `node`."""
         codec = driver.codec
         decode, encode, skips, handle = codec.decode, codec.encode, driver.skips, driver._handle
 
         def slow_decode(frame, length, message):
             reason = decode(frame, length, message)
             if reason in (None, "tag", "field", "body"):
-                _take(board, "decode")
-                _take(board, "entry", 0 if reason else _entries(message))
+                _take(node, "decode")
+                _take(node, "entry", 0 if reason else _entries(message))
             else:
-                _take(board, "reject")
-            _litter(board)
+                _take(node, "reject")
+            _litter(node)
             return reason
 
         def slow_handle(message):
             commit_index = driver.raft.commit_index
             handle(message)
-            # An ack for another board that commits nothing new takes hardly any time.
-            if codec.concerns(board.frame) or driver.raft.commit_index > commit_index:
-                _take(board, "handle")
+            # An ack for another node that commits nothing new takes hardly any time.
+            if codec.concerns(node.frame) or driver.raft.commit_index > commit_index:
+                _take(node, "handle")
 
         def slow_encode(message, buf):
             """This time passes before the frame is sent."""
-            _take(board, "encode")
-            _take(board, "entry", _entries(message))
-            _take(board, "vote", message.type == VOTE)
-            _take(board, "stand", message.type == VOTE_REQUEST)
-            _litter(board)
+            _take(node, "encode")
+            _take(node, "entry", _entries(message))
+            _take(node, "vote", message.type == VOTE)
+            _take(node, "stand", message.type == VOTE_REQUEST)
+            _litter(node)
             return encode(message, buf)
 
         def slow_skips(length, now_ms):
             skipped = skips(length, now_ms)
             if skipped:
-                _take(board, "reject")
-                _litter(board)
+                _take(node, "reject")
+                _litter(node)
             return skipped
 
         codec.decode, codec.encode = slow_decode, slow_encode
         driver.skips, driver._handle = slow_skips, slow_handle
         sessions, machine, journal = driver.raft.sessions, driver.machine, driver.journal
-        journal.hard_state = _slow(board, "promise", journal.hard_state)
-        sessions.apply = _slow(board, "core", sessions.apply)
-        machine.apply = _slow(board, "command", machine.apply)
-        driver.replica.propose = _slow(board, "own", driver.replica.propose)
-        driver._work = _slow(board, "work", driver._work)
+        journal.hard_state = _slow(node, "promise", journal.hard_state)
+        sessions.apply = _slow(node, "core", sessions.apply)
+        machine.apply = _slow(node, "command", machine.apply)
+        driver.replica.propose = _slow(node, "own", driver.replica.propose)
+        driver._work = _slow(node, "work", driver._work)
 
-    def stepped(self, board):
+    def stepped(self, node):
         """A step ends."""
-        _take(board, "step")
+        _take(node, "step")
 
     def wakes_us(self, now_us, number, awake_us=-1):
-        """When the loop of board `number` runs next, if it has work at `now_us`. It does not sleep
+        """When the loop of node `number` runs next, if it has work at `now_us`. It does not sleep
         before `awake_us`."""
         if self.loop == SPINS or now_us <= awake_us:
             return now_us
-        phase = number * 997 % TICK_US  # boards do not tick together
+        phase = number * 997 % TICK_US  # nodes do not tick together
         return now_us + (phase - now_us) % TICK_US
 
 
-def partition_of(board):
-    """The partition for the journal of `board`, with all sectors already erased."""
+def partition_of(node):
+    """The partition for the journal of `node`, with all sectors already erased."""
     flash = MemoryFlash(SECTORS)
     store = RingStore(flash)
     store.find()
     while store.dirty:
         store.tend()
-    flash.log = _Work(board)
+    flash.log = _Work(node)
     return flash
 
 
 class _Work:
-    """The log of a MemoryFlash: each operation takes time on `board`."""
+    """The log of a MemoryFlash: each operation takes time on `node`."""
 
-    def __init__(self, board):
-        self._board = board
+    def __init__(self, node):
+        self._node = node
 
     def append(self, operation):
         data = operation[1]
         if data is None:
-            _take(self._board, "erase")
+            _take(self._node, "erase")
         else:
-            _take(self._board, "program")
-            _take(self._board, "byte", len(data))
+            _take(self._node, "program")
+            _take(self._node, "byte", len(data))
 
 
-def _slow(board, what, function):
+def _slow(node, what, function):
     """`function`, which now takes the time of `what` in TABLE."""
 
     def slow(*arguments):
-        _take(board, what)
+        _take(node, what)
         return function(*arguments)
 
     return slow
@@ -152,12 +152,12 @@ def _entries(message):
     return len(message.entries) if message.type in WITH_ENTRIES else 0
 
 
-def _take(board, what, times=1):
-    board.elapsed_us += TABLE[what].us * times
+def _take(node, what, times=1):
+    node.elapsed_us += TABLE[what].us * times
 
 
-def _litter(board):
-    board.garbage += GARBAGE
-    if board.garbage >= COLLECT_AFTER:
-        board.garbage = 0
-        _take(board, "collect")
+def _litter(node):
+    node.garbage += GARBAGE
+    if node.garbage >= COLLECT_AFTER:
+        node.garbage = 0
+        _take(node, "collect")

@@ -1,12 +1,12 @@
-"""A simulated cluster: boards and the radio between them, in virtual time, from one seed.
+"""A simulated cluster: nodes and the radio between them, in virtual time, from one seed.
 
-    world = World(seed=7, boards=5)
+    world = World(seed=7, nodes=5)
     world.run_until_true(world.leader, 5000)
     asked = world.propose(3, set_command(2, 34))
     world.run(200)
 
 The clock counts microseconds; the methods take milliseconds. An event is a frame that arrives, a
-deadline of a board, or an action of the caller or of `faults`. Events of the same microsecond
+deadline of a node, or an action of the caller or of `faults`. Events of the same microsecond
 happen in the order in which they were scheduled. Two worlds with the same seed and the same calls
 have the same `hash()`, in any process. So nothing in here may iterate over a set."""
 
@@ -24,27 +24,27 @@ from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.actions import Actions
 from raftnow.tools.sim.air import Air
-from raftnow.tools.sim.board import Board, PowerCut, chip_of, reader
 from raftnow.tools.sim.checks import Checks, Violation
+from raftnow.tools.sim.node import PowerCut, SimulatedNode, chip_of, reader
 from raftnow.tools.sim.rates import MBITS
 from raftnow.tools.sim.timing import AWAKE_MS, SLEEPS, Timing
 
 CLUSTER = "simulated"
 OUTSIDER = b"\x02client"[:6]
 KEY_HEX = "5a" * 32
-BOOT_SPREAD_MS = 200  # the first boards are switched on within this time
+BOOT_SPREAD_MS = 200  # the first nodes are switched on within this time
 _REMEMBERED = 100_000  # frames that an attacker can play back: those of about an hour
-_AGAIN_US = 100  # the shortest time between two steps of a board
+_AGAIN_US = 100  # the shortest time between two steps of a node
 
 
 class World(Actions):
-    """`boards` boards with ids 1..boards, switched on within `boot_spread_ms`. The first `voters`
+    """`nodes` nodes with ids 1..nodes, switched on within `boot_spread_ms`. The first `voters`
     of them vote, the others join.
 
-    `drift_ppm`: the largest error of a board's clock, parts per million. `settings`: more values
-    for the boards' config. `joined`: the boards are members with empty logs; else they are new.
-    `watcher`: its methods `changed` and `died` are called for a board. `replay`: the command that a
-    Violation names. `timing`: a `tools.sim.timing.Timing`; None: the boards' work takes no time.
+    `drift_ppm`: the largest error of a node's clock, parts per million. `settings`: more values
+    for the nodes' config. `joined`: the nodes are members with empty logs; else they are new.
+    `watcher`: its methods `changed` and `died` are called for a node. `replay`: the command that a
+    Violation names. `timing`: a `tools.sim.timing.Timing`; None: the nodes' work takes no time.
 
     Every call that lets time pass may raise `tools.sim.checks.Violation`.
     """
@@ -54,7 +54,7 @@ class World(Actions):
     def __init__(
         self,
         seed: int,
-        boards: int = 5,
+        nodes: int = 5,
         boot_spread_ms: int = BOOT_SPREAD_MS,
         drift_ppm: int = 0,
         settings: dict[str, Any] | None = None,
@@ -71,7 +71,7 @@ class World(Actions):
         self.air = Air(Random("%d/air" % seed))
         self._air_us = None  # when to call air.advance() next
         self.watcher = watcher
-        self.replay = replay or "World(seed=%d, boards=%d), driven as in the test" % (seed, boards)
+        self.replay = replay or "World(seed=%d, nodes=%d), driven as in the test" % (seed, nodes)
         self.events = 0
         self._listeners = []
         self.proposals = []  # every Proposal, for tools.sim.histories
@@ -81,15 +81,15 @@ class World(Actions):
         self.clients = []
         self.sent = deque(maxlen=_REMEMBERED)  # the frames of all stations, the newest last
         self.skipped_us = 0  # by how much skip() has moved all clocks forward
-        self.held = {}  # board -> (until when its frames are held back, these frames)
+        self.held = {}  # node -> (until when its frames are held back, these frames)
         self.on_frame = None  # None, or a function that is called with each frame that is sent
         self._sequence = 0
         self._queue = []
         self._hash = blake2b(digest_size=16)
-        self.boards = {}
+        self.nodes = {}
         self.by_mac = {}
         self.drift_ppm = drift_ppm
-        voters = min(boards, voters)
+        voters = min(nodes, voters)
         self._settings = {
             "cluster": CLUSTER,
             "key": KEY_HEX,
@@ -97,26 +97,26 @@ class World(Actions):
             **(settings or {}),
         }
         for me in range(1, voters + 1):
-            board = self._new_board(me, joined)
-            self.at(self.random.randrange(1000 * boot_spread_ms + 1), self._boot, board)
-        self.message_of = reader(self.boards[1].config)
+            node = self._new_node(me, joined)
+            self.at(self.random.randrange(1000 * boot_spread_ms + 1), self._boot, node)
+        self.message_of = reader(self.nodes[1].config)
         self.checks = self.checks_class(self)
-        for me in range(voters + 1, boards + 1):
+        for me in range(voters + 1, nodes + 1):
             self.join(me)
 
-    def board_class(self, number: int) -> type[Board]:
-        """The class of the board with this number."""
-        return Board
+    def node_class(self, number: int) -> type[SimulatedNode]:
+        """The class of the node with this number."""
+        return SimulatedNode
 
-    def _new_board(self, number, joined=False, **settings):
+    def _new_node(self, number, joined=False, **settings):
         mac = _mac(number)
-        board_class = self.board_class(number)
-        config = board_class.config_class({**self._settings, "id": number, **settings})
+        node_class = self.node_class(number)
+        config = node_class.config_class({**self._settings, "id": number, **settings})
         drift = self.random.randint(-self.drift_ppm, self.drift_ppm)
-        board = board_class(self, config, mac, drift, joined)
-        self.boards[number] = self.by_mac[mac] = board
+        node = node_class(self, config, mac, drift, joined)
+        self.nodes[number] = self.by_mac[mac] = node
         self.air.station(mac, on=False)
-        return board
+        return node
 
     # Time
 
@@ -151,21 +151,21 @@ class World(Actions):
             self.events += 1
             function(argument)
 
-    # Boards
+    # Nodes
 
     def config_of(self, me):
-        """The contents of /config.json on board `me`, as a dict."""
+        """The contents of /config.json on node `me`, as a dict."""
         return {**self._settings, "id": me}
 
-    def alive(self) -> list[Board]:
-        """The boards that have power, by id."""
-        return [board for board in self.boards.values() if board.alive]
+    def alive(self) -> list[SimulatedNode]:
+        """The nodes that have power, by id."""
+        return [node for node in self.nodes.values() if node.alive]
 
     def is_rested(self):
-        """True if no board is busy, and none has flash sectors to erase."""
+        """True if no node is busy, and none has flash sectors to erase."""
         return not any(
-            board.busy_until_us > self.now_us or board.running.journal.store.dirty
-            for board in self.alive()
+            node.busy_until_us > self.now_us or node.running.journal.store.dirty
+            for node in self.alive()
         )
 
     def leader(self) -> int | None:
@@ -174,43 +174,43 @@ class World(Actions):
         return max(leading, key=lambda b: b.raft.term).id if leading else None
 
     def databases(self) -> dict[int, Any]:
-        """{id: the board's database} of the boards that have power."""
-        return {board.id: contents(board.running.machine) for board in self.alive()}
+        """{id: the node's database} of the nodes that have power."""
+        return {node.id: contents(node.running.machine) for node in self.alive()}
 
     def touch(self, me: int, change: Callable):
-        """Call `change(core)` on board `me`, then let the board run."""
-        board = self.boards[me]
-        raft = board.running.replica.for_update()
-        raft.note_time(board.local_ms(self.now_us))
+        """Call `change(core)` on node `me`, then let the node run."""
+        node = self.nodes[me]
+        raft = node.running.replica.for_update()
+        raft.note_time(node.local_ms(self.now_us))
         change(raft)
-        self._wake(board)
+        self._wake(node)
 
-    def _call(self, board, function):
-        """The program on the board calls `function(driver)`, as soon as the processor is free."""
-        if board.busy_until_us > self.now_us:
-            board.calls.append(function)
-            self._arm(board, board.busy_until_us)
+    def _call(self, node, function):
+        """The program on the node calls `function(driver)`, as soon as the processor is free."""
+        if node.busy_until_us > self.now_us:
+            node.calls.append(function)
+            self._arm(node, node.busy_until_us)
         else:
-            board.wake_up(self.now_us)
-            function(board.driver)
-            self._wake(board)
+            node.wake_up(self.now_us)
+            function(node.driver)
+            self._wake(node)
 
     def hear_all(self, hear: Callable[[bytes], Any]):
-        """Call `hear(frame)` for every frame that a board sends."""
+        """Call `hear(frame)` for every frame that a node sends."""
         self._listeners.append(hear)
         self.air.station(OUTSIDER)
 
     def send_from_outside(self, frame):
-        """Send a frame from a station that is not a board. Every board may hear it."""
+        """Send a frame from a station that is not a node. Every node may hear it."""
         self._sent(0, frame, OUTSIDER)
 
     # Radio
 
     def deliver(self, me: int, frame: bytes):
-        """Let board `me` hear `frame` now, if it has power."""
-        board = self.boards[me]
-        if board.alive:
-            self._hear(frame, [(board.mac, -70)])
+        """Let node `me` hear `frame` now, if it has power."""
+        node = self.nodes[me]
+        if node.alive:
+            self._hear(frame, [(node.mac, -70)])
 
     def links(self, text):
         """Add `text`, a change of the radio, to the hash."""
@@ -229,122 +229,122 @@ class World(Actions):
     def _note(self, kind, me, data):
         self._hash.update(pack("<QBB", self.now_us, me, len(data) & 0xFF) + kind + data)
 
-    def _boot(self, board):
-        if board.alive:
+    def _boot(self, node):
+        if node.alive:
             return
-        self._note(b"boots", board.id, b"")
+        self._note(b"boots", node.id, b"")
         try:
-            board.boot(self.now_us)
+            node.boot(self.now_us)
         except PowerCut:
-            self._die(board, "power off while it starts")
+            self._die(node, "power off while it starts")
             return
         except JournalDamaged as error:
-            raise self.violation("durability", "board %d cannot start: %s" % (board.id, error))
-        self.tuned(board)
-        self.checks.booted(board)
-        self._finish_step(board, board.local_ms(self.now_us))
+            raise self.violation("durability", "node %d cannot start: %s" % (node.id, error))
+        self.tuned(node)
+        self.checks.booted(node)
+        self._finish_step(node, node.local_ms(self.now_us))
 
-    def tuned(self, board):
-        """`board` uses another channel now."""
-        self.air.station(board.mac, board.channel, on=True, rate=MBITS[board.rate])
+    def tuned(self, node):
+        """`node` uses another channel now."""
+        self.air.station(node.mac, node.channel, on=True, rate=MBITS[node.rate])
 
-    def _die(self, board, how):
+    def _die(self, node, how):
         self.checks.counts["crashes"] += 1
-        board.power_off()
-        self._note(b"dies", board.id, b"")
-        self.air.station(board.mac, on=False)
+        node.power_off()
+        self._note(b"dies", node.id, b"")
+        self.air.station(node.mac, on=False)
         if self.watcher:
-            self.watcher.died(board, how)
+            self.watcher.died(node, how)
 
-    def _wake(self, board):
-        """Something has come in for `board`: let it run, now or as soon as it is free."""
-        if board.busy_until_us > self.now_us:
-            self._arm(board, board.busy_until_us)
+    def _wake(self, node):
+        """Something has come in for `node`: let it run, now or as soon as it is free."""
+        if node.busy_until_us > self.now_us:
+            self._arm(node, node.busy_until_us)
         elif self.timing is not None and self.timing.loop == SLEEPS:
-            self._arm(board, self.now_us)
+            self._arm(node, self.now_us)
         else:
-            self._step(board)
+            self._step(node)
 
-    def _step(self, board):
+    def _step(self, node):
         try:
-            deadline_ms = board.step(self.now_us)
+            deadline_ms = node.step(self.now_us)
         except PowerCut:
-            self.checks.after(board)
-            self._die(board, "power off in a flash write")
+            self.checks.after(node)
+            self._die(node, "power off in a flash write")
             return
         except Violation:
             raise
         except Exception as error:
-            self.checks.after(board)
-            self._fails(board, error)
+            self.checks.after(node)
+            self._fails(node, error)
             return
-        self.checks.after(board)
+        self.checks.after(node)
         if self.watcher:
-            self.watcher.changed(board)
-        self._finish_step(board, deadline_ms)
+            self.watcher.changed(node)
+        self._finish_step(node, deadline_ms)
 
-    def _fails(self, board, error):
-        """The board's driver has raised `error`."""
+    def _fails(self, node, error):
+        """The node's driver has raised `error`."""
         where = error.__traceback__
         while where.tb_next:
             where = where.tb_next
         name = where.tb_frame.f_code.co_name
-        facts = "board %d, in %s: %s: %s" % (board.id, name, type(error).__name__, error)
-        raise self.violation("no board fails", facts) from error
+        facts = "node %d, in %s: %s: %s" % (node.id, name, type(error).__name__, error)
+        raise self.violation("no node fails", facts) from error
 
-    def _finish_step(self, board, deadline_ms):
+    def _finish_step(self, node, deadline_ms):
         now_us = self.now_us
-        board.busy_until_us = now_us + board.elapsed_us
-        due_us = board.world_us(deadline_ms)
-        is_soon = due_us - board.busy_until_us <= 1000 * AWAKE_MS
-        if is_soon or board.driver.expects_frames():
-            board.awake_us = due_us
+        node.busy_until_us = now_us + node.elapsed_us
+        due_us = node.world_us(deadline_ms)
+        is_soon = due_us - node.busy_until_us <= 1000 * AWAKE_MS
+        if is_soon or node.driver.expects_frames():
+            node.awake_us = due_us
         elif self.timing is not None and self.timing.loop == SLEEPS:
             due_us = min(due_us, now_us + _AGAIN_US)  # a sleeping loop runs at every tick
-        self._arm(board, max(due_us, board.busy_until_us, now_us + _AGAIN_US))
+        self._arm(node, max(due_us, node.busy_until_us, now_us + _AGAIN_US))
 
-    def _arm(self, board, at_us):
-        """Let `board` run at `at_us`. If that moves to a later time, the old timer stays, and finds
+    def _arm(self, node, at_us):
+        """Let `node` run at `at_us`. If that moves to a later time, the old timer stays, and finds
         out when it ends."""
         if self.timing is not None:
-            at_us = self.timing.wakes_us(at_us, board.id, board.awake_us)
-        board.wake_us = at_us
-        if board.timer_us is None or at_us < board.timer_us:
-            board.timer_us = at_us
-            self.at(at_us, self._on_timer, board)
+            at_us = self.timing.wakes_us(at_us, node.id, node.awake_us)
+        node.wake_us = at_us
+        if node.timer_us is None or at_us < node.timer_us:
+            node.timer_us = at_us
+            self.at(at_us, self._on_timer, node)
 
-    def _on_timer(self, board):
-        if board.timer_us != self.now_us:
+    def _on_timer(self, node):
+        if node.timer_us != self.now_us:
             return
-        board.timer_us = None
-        if not board.alive:
+        node.timer_us = None
+        if not node.alive:
             return
-        if board.wake_us > self.now_us:
-            self._arm(board, board.wake_us)
+        if node.wake_us > self.now_us:
+            self._arm(node, node.wake_us)
         else:
-            self._step(board)
+            self._step(node)
 
-    def transmit(self, board, frame):
-        """The board sends `frame`."""
+    def transmit(self, node, frame):
+        """The node sends `frame`."""
         message = self.message_of(frame)
         if message is not None:
-            self.checks.sent(board, message)
-        if board.elapsed_us:
+            self.checks.sent(node, message)
+        if node.elapsed_us:
             # It is sent when the flash write is over, unless the power is cut before.
-            leaves_us = self.now_us + board.elapsed_us
-            self.at(leaves_us, self._leave, (board, board.boots, frame))
+            leaves_us = self.now_us + node.elapsed_us
+            self.at(leaves_us, self._leave, (node, node.boots, frame))
         else:
-            self._on_air(board, frame)
+            self._on_air(node, frame)
 
     def _leave(self, late):
-        board, boots, frame = late
-        if board.alive and board.boots == boots:
-            self._on_air(board, frame)
+        node, boots, frame = late
+        if node.alive and node.boots == boots:
+            self._on_air(node, frame)
 
-    def _on_air(self, board, frame):
+    def _on_air(self, node, frame):
         for hear in self._listeners:
             hear(frame)
-        self._sent(board.id, frame, board.mac)
+        self._sent(node.id, frame, node.mac)
 
     def _sent(self, number, frame, mac):
         self._note(b"sent", number, frame)
@@ -370,17 +370,17 @@ class World(Actions):
 
     def _hear(self, frame, heard):
         ids = bytearray()
-        boards, wake = self.by_mac, self._wake
+        nodes, wake = self.by_mac, self._wake
         for mac, rssi in heard:
-            board = boards.get(mac)  # None: a client, which hears through hear_all()
-            if board is not None and board.driver is not None:
-                held = self.held.get(board.id)
+            node = nodes.get(mac)  # None: a client, which hears through hear_all()
+            if node is not None and node.driver is not None:
+                held = self.held.get(node.id)
                 if held is not None and self.now_us < held[0]:
                     held[1].append(frame)
                     continue
-                ids.append(board.id)
-                board.hear(frame, rssi)
-                wake(board)
+                ids.append(node.id)
+                node.hear(frame, rssi)
+                wake(node)
         self._hash.update(pack("<Q", self.now_us) + b"heard" + ids)
 
 

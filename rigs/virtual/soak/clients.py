@@ -33,7 +33,7 @@ class Notes:
         self.history = History()
         self.seen = Database().values  # place -> the last value that any client has seen
         self._value = 0
-        self._boots = {}  # (board, incarnation, epoch) -> its number in the history
+        self._boots = {}  # (node, incarnation, epoch) -> its number in the history
 
     def new_value(self):
         """A value that nobody has written yet."""
@@ -55,11 +55,11 @@ class Notes:
     def read(self, client, called_us, reading):
         """Record a read of the database by `client`."""
         if reading.values is None:
-            return  # no board answered, so there is nothing to check
+            return  # no node answered, so there is nothing to check
         told = {}
         if reading.level == STALE:
             boot = self._boots.setdefault((reading.node, *reading.boot), len(self._boots) + 1)
-            told = {"board": reading.node, "boot": boot}
+            told = {"node": reading.node, "boot": boot}
         else:
             self.seen.update(reading.values)
         told |= {"level": reading.level, "value": reading.values}
@@ -72,7 +72,7 @@ class Notes:
 
 
 class Client:
-    """Client `name` (one word) on `link`. It asks the boards `nodes`; `random` chooses the
+    """Client `name` (one word) on `link`. It asks the nodes `nodes`; `random` chooses the
     requests."""
 
     def __init__(self, name, link, nodes, random, notes):
@@ -109,13 +109,13 @@ class Client:
             self._notes.changed(self.name, self._called_us, self._change, self._asked)
         self._asked = None
 
-    def _board(self):
-        """A board that was heard recently; now and then any board."""
-        boards = self._link.client.boards
+    def _node(self):
+        """A node that was heard recently; now and then any node."""
+        nodes = self._link.client.nodes
         lately = [
             node
             for node in self._nodes
-            if node in boards and clock_ms() - boards[node].heard_ms < HEARD_LATELY_MS
+            if node in nodes and clock_ms() - nodes[node].heard_ms < HEARD_LATELY_MS
         ]
         if not lately or self._random.random() < 0.03:
             lately = self._nodes
@@ -129,7 +129,7 @@ class Client:
         if kind == "read":
             level = random.choices((LINEARIZABLE, LEASE, STALE), (40, 30, 30))[0]
             self._change = None
-            self._asked = client.read(self._board(), clock_ms(), level)
+            self._asked = client.read(self._node(), clock_ms(), level)
             return
         # Additions make it hard to check a place, so half of the places have none.
         place = random.choice(PLACES[:6] if kind == "add" else PLACES)
@@ -140,17 +140,17 @@ class Client:
         else:
             arguments = (self._notes.seen.get(place), self._notes.new_value())
         self._change = kind, place, arguments
-        self._asked = client.ask(kind, self._board(), place, arguments, clock_ms())
+        self._asked = client.ask(kind, self._node(), place, arguments, clock_ms())
 
     def _insists(self):
-        """Send the same change to another board, with the same number. False if it is finished."""
+        """Send the same change to another node, with the same number. False if it is finished."""
         if self._change is None or self._asked is None or self._asked.state != UNSURE:
             return False
         if self._tries == TRIES or self._random.random() > PATIENCE:
             return False
         self._tries += 1
         try:
-            self._link.client.retry(self._asked, self._board(), clock_ms())
+            self._link.client.retry(self._asked, self._node(), clock_ms())
         except ValueError:
             return False  # the session has newer changes already
         return True

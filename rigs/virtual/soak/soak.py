@@ -16,7 +16,7 @@ from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.soak.clients import Client, Notes, now_us
 from rigs.virtual.soak.nemesis import Nemesis, schedule
 
-BOARDS = 5
+NODES = 5
 # The collector accepts four PCs: these, and the one that causes faults.
 LINKS = 3
 CLIENTS_A_LINK = 3
@@ -25,10 +25,10 @@ SETTLE_S = 60  # for a leader, all voters, a write and equal databases after the
 DRAIN_S = 30  # after the last fault, clients get their last answers within this time
 TURN_S = 0.01
 # Writing and erasing flash takes some time, so that the power is also cut meanwhile. But it is
-# faster than a real flash: if two boards lead by mistake, it is only for a moment, and writes must
+# faster than a real flash: if two nodes lead by mistake, it is only for a moment, and writes must
 # fit into it.
 FLASH: dict = {"program_us": 200, "erase_us": 4000}
-# Removed and demoted boards vote again before the next faults.
+# Removed and demoted nodes vote again before the next faults.
 SETTINGS = {"promote_ms": 2000}
 
 
@@ -36,21 +36,21 @@ def run(
     minutes: float,
     seed: int | None = None,
     say=print,
-    boards: int = BOARDS,
+    nodes: int = NODES,
     calm: bool = False,
     history: Path = HISTORY,
     root: Path = ROOT,
 ) -> dict:
     """Run a soak for `minutes`; returns the result as a dict for JSON. `seed`: of the faults; None:
     any. `calm`: without faults. `history`: the file for all requests and answers. `root`: the
-    folder with the boards' firmware. `say(line)` is called with the progress. Raises LinkError or
+    folder with the nodes' firmware. `say(line)` is called with the progress. Raises LinkError or
     VirtualBoardError if it cannot begin."""
     if seed is None:
         seed = SystemRandom().randrange(1_000_000)
     say("seed %d" % seed)
     flash = {} if calm else FLASH
     with (
-        VirtualCluster("soak", boards, root=root, seed=seed, settings=SETTINGS, **flash) as demo,
+        VirtualCluster("soak", nodes, root=root, seed=seed, settings=SETTINGS, **flash) as demo,
         ExitStack() as links,
     ):
         events = [] if calm else schedule(seed, minutes * 60)
@@ -87,7 +87,7 @@ def run(
 class _Soak:
     def __init__(self, demo, events, seed, say, links):
         self.notes = Notes()
-        self.leaders = {}  # term -> boards that were heard to lead in it
+        self.leaders = {}  # term -> nodes that were heard to lead in it
         self._nodes = demo.cluster.nodes
         self._voters = len(demo.cluster.first_voters)
         self._open = lambda: links.enter_context(Link.to(demo.cluster, self._on_heard))
@@ -136,7 +136,7 @@ class _Soak:
         """Everything is repaired. Now all voters must be back, a write must succeed, and all
         databases must be equal. Returns what is wrong, in sentences."""
         wrong = [
-            "boards %s all led in term %d" % (sorted(leaders), term)
+            "nodes %s all led in term %d" % (sorted(leaders), term)
             for term, leaders in self.leaders.items()
             if len(leaders) > 1
         ]
@@ -144,9 +144,9 @@ class _Soak:
         self._watch = self._open()
         end_s = time.monotonic() + SETTLE_S
         for demand, failure in (
-            (self._all_vote, "not all boards vote again"),
+            (self._all_vote, "not all nodes vote again"),
             (self._write, "no write is committed"),
-            (self._equal, "the boards have different databases"),
+            (self._equal, "the nodes have different databases"),
         ):
             try:
                 while not demand():
@@ -157,7 +157,7 @@ class _Soak:
                 break
         resets = self.nemesis.resets()
         if resets:
-            text = "boards have crashed and restarted %d times: read crash.log and console.log"
+            text = "nodes have crashed and restarted %d times: read crash.log and console.log"
             wrong.append(text % resets)
         return wrong
 
@@ -173,7 +173,7 @@ class _Soak:
         return command.state == DONE
 
     def _equal(self):
-        """Read the database of each board, and the newest one through each board."""
+        """Read the database of each node, and the newest one through each node."""
         databases = []
         for node in self._nodes:
             for level in (LINEARIZABLE, STALE):

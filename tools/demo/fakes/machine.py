@@ -29,7 +29,7 @@ _MISSING = ("DAC", "I2C", "I2S", "SDCard", "SPI", "SoftI2C", "SoftSPI", "TouchPa
 
 def __getattr__(name):
     if name in _MISSING:
-        raise ImportError("simulated boards do not have %s; real boards do" % name)
+        raise ImportError("simulated nodes do not have %s; real boards do" % name)
     raise AttributeError(name)
 
 

@@ -1,4 +1,4 @@
-"""A simulated board: the real driver, journal and core, with a radio and a flash in memory.
+"""A simulated node: the real driver, journal and core, with a radio and a flash in memory.
 
 A power cut leaves only `store.image`: the driver, the received frames and the core's memory are
 lost.
@@ -24,7 +24,7 @@ from raftnow.tools.sim.timing import TURN_MS, partition_of
 
 RXBUF_BYTES = 4096  # what firmware.radio.espnow asks ESP-NOW for
 RXBUF_OVERHEAD = 13  # bytes that a frame takes in that buffer beside its payload
-FREE_HEAP = 100_000  # bytes that the board reports as free
+FREE_HEAP = 100_000  # bytes that the node reports as free
 _DRIFT = 1_000_000
 
 
@@ -34,19 +34,19 @@ class PowerCut(Exception):
 
 
 class Store(MemoryStore):
-    """The flash of `board`. A power cut loses what `sync` has not finished.
+    """The flash of `node`. A power cut loses what `sync` has not finished.
 
     Each sync takes `write_us`, and with probability `stall` another `stall_us`, as if a sector was
-    erased. Meanwhile the board does nothing else.
+    erased. Meanwhile the node does nothing else.
     """
 
-    def __init__(self, board):
-        super().__init__(board.store.image)
-        self._board = board
+    def __init__(self, node):
+        super().__init__(node.store.image)
+        self._node = node
 
     def sync(self):
         # If the power is cut, raw flash keeps what was programmed until then.
-        self._cut_if_told(self._board.tears and len(self._pending))
+        self._cut_if_told(self._node.tears and len(self._pending))
         super().sync()
         self._take_time()
 
@@ -56,22 +56,22 @@ class Store(MemoryStore):
         self._take_time()
 
     def _cut_if_told(self, torn_max):
-        board = self._board
-        if board.cut_at_sync:
-            board.cut_at_sync -= 1
-            if not board.cut_at_sync:
-                self.image += self._pending[: board.random.randrange(torn_max + 1)]
+        node = self._node
+        if node.cut_at_sync:
+            node.cut_at_sync -= 1
+            if not node.cut_at_sync:
+                self.image += self._pending[: node.random.randrange(torn_max + 1)]
                 raise PowerCut()
 
     def _take_time(self):
-        board = self._board
-        board.elapsed_us += board.write_us
-        if board.stall and board.random.random() < board.stall:
-            board.elapsed_us += board.stall_us
+        node = self._node
+        node.elapsed_us += node.write_us
+        if node.stall and node.random.random() < node.stall:
+            node.elapsed_us += node.stall_us
 
 
 class DurableView:
-    """What the board's flash holds for certain: the board's `identity` (0: none), `term`, `vote`,
+    """What the node's flash holds for certain: the node's `identity` (0: none), `term`, `vote`,
     and the `terms` of the log entries after the snapshot, which ends at entry `base`. `writes`
     counts the changes.
 
@@ -118,13 +118,13 @@ class DurableView:
 
 
 class WatchedJournal(Journal):
-    """The journal of `board`. It tells the checks when a write begins, and keeps `board.durable` up
+    """The journal of `node`. It tells the checks when a write begins, and keeps `node.durable` up
     to date."""
 
-    def __init__(self, store, board):
+    def __init__(self, store, node):
         super().__init__(store)
-        self._board = board
-        self._durable = board.durable
+        self._node = node
+        self._durable = node.durable
         self._noted = []  # (method of the view, its arguments): called after the next sync
 
     def recover(self):
@@ -154,7 +154,7 @@ class WatchedJournal(Journal):
         self._noted.append((self._durable.take_over, snapshot.index, snapshot.term))
 
     def sync(self):
-        self._board.writes()
+        self._node.writes()
         super().sync()
         self._now_durable()
 
@@ -164,7 +164,7 @@ class WatchedJournal(Journal):
         self._now_durable()
 
     def rewrite(self, term, vote, snapshot, log):
-        self._board.writes()
+        self._node.writes()
         super().rewrite(term, vote, snapshot, log)
         self._durable.clear()
         self._now_durable()
@@ -210,12 +210,12 @@ def reader(config):
 
 
 def chip_of(mac):
-    """A board's chip id, as firmware.membership.identity makes it."""
+    """A node's chip id, as firmware.membership.identity makes it."""
     return crc32(mac) & 0x3FFFFFFF
 
 
-class Board:
-    """A board of `world`.
+class SimulatedNode:
+    """A node of `world`.
 
     `joined`: it has an identity and an empty log. `drift`: how much faster its clock runs, in parts
     per million. If the world has a Timing, the journal is the real one (RingStore), on a partition
@@ -231,7 +231,7 @@ class Board:
         self.mac = mac
         self.identity = MemoryIdentity(chip_of(mac))
         self.files = MemoryFiles()
-        self.random = Random("%d/board %d" % (world.seed, self.id))
+        self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs
         self.store = MemoryStore()
         self.durable = DurableView()
         self.driver = None
@@ -259,7 +259,7 @@ class Board:
         self.busy_until_us = 0
         self.awake_us = 0  # until then, its loop does not sleep
         self.wake_us = 0
-        self.timer_us = None  # the world's earliest timer for this board
+        self.timer_us = None  # the world's earliest timer for this node
         self.calls = []  # functions that the app calls as soon as the processor is free
         # After a boot, the epoch ends this soon; None: in 12 days.
         self.epoch_left_ms: float | None = None
@@ -276,7 +276,7 @@ class Board:
             self.identity.mark_joined()
 
     def give_birth(self, store):
-        """Write the board's identity and an empty log to the journal on `store`."""
+        """Write the node's identity and an empty log to the journal on `store`."""
         journal = Journal(store)
         journal.recover()
         journal.identity(self.id, self.config.first.find(self.id)[0], self.identity.chip)
@@ -291,7 +291,7 @@ class Board:
         return RingStore(self._partition)
 
     def wipe(self):
-        """Erase the flash, except for the config and the mark that the board has joined."""
+        """Erase the flash, except for the config and the mark that the node has joined."""
         self.store = MemoryStore()
         self._partition = None
         self.durable = DurableView()
@@ -302,13 +302,13 @@ class Board:
 
     @property
     def running(self) -> Driver:
-        """The driver of a board that has power."""
-        assert self.driver is not None, "board %d has no power" % self.id
+        """The driver of a node that has power."""
+        assert self.driver is not None, "node %d has no power" % self.id
         return self.driver
 
     @property
     def programs(self) -> Programs:
-        """The apps of a board that has power."""
+        """The apps of a node that has power."""
         assert self.running.programs is not None
         return self.running.programs
 
@@ -317,9 +317,9 @@ class Board:
         return self.running.raft
 
     def boot(self, now_us):
-        """Switch the board on. Raises PowerCut, firmware.storage.store.JournalDamaged."""
+        """Switch the node on. Raises PowerCut, firmware.storage.store.JournalDamaged."""
         self.boots += 1
-        # Each board counts its own time, from a moment of its own.
+        # Each node counts its own time, from a moment of its own.
         self._zero_us = now_us + self.world.skipped_us - self.random.randrange(1_000_000)
         self._stopped_ms = 0
         self.elapsed_us = 0
@@ -425,14 +425,14 @@ class Board:
         self._stale_us = self._paused_us = None
 
     def clock_ms(self):
-        """The board's clock, which goes on during flash writes in a step. After the processor has
+        """The node's clock, which goes on during flash writes in a step. After the processor has
         stopped, it shows the old time until the next frame is read."""
         if self._stale_us is not None:
             return self.local_ms(self._stale_us)
         return self.local_ms(self.now_us + self.elapsed_us)
 
     def local_ms(self, now_us):
-        """Convert a time of the world to this board's clock."""
+        """Convert a time of the world to this node's clock."""
         passed_us = now_us + self.world.skipped_us - self._zero_us
         return max(self._stopped_ms, passed_us * self._rate // (_DRIFT * 1000))
 
@@ -443,7 +443,7 @@ class Board:
         self._zero_us -= round(ms * 1000) * _DRIFT // self._rate
 
     def world_us(self, local_ms):
-        """The time of the world at which this board's clock reaches `local_ms`."""
+        """The time of the world at which this node's clock reaches `local_ms`."""
         skipped_us = self.world.skipped_us
         return self._zero_us - skipped_us - (-local_ms * 1000 * _DRIFT // self._rate)
 

@@ -1,7 +1,7 @@
-"""What a user can do to a board, such as kill it. The history notes it. No Qt.
+"""What a user can do to a node, such as kill it. The history notes it. No Qt.
 
-From a click to a simulated board: `BoardActions.do`, `FaultInjector.do` (host_ui.client.faults),
-`SimulatedBoards.kill` (host_ui.client.simulated), a datagram, `SimulatedCollector` (tools/demo).
+From a click to a simulated node: `NodeActions.do`, `FaultInjector.do` (host_ui.client.faults),
+`SimulationControl.kill` (host_ui.client.simulated), a datagram, `SimulatedCollector` (tools/demo).
 """
 
 from raftnow.host_ui.client.client import Client
@@ -12,9 +12,9 @@ from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.timeline import Live
 
 
-class BoardActions:
+class NodeActions:
     """Acts on the cluster of `client`, and notes it in `history`. `simulated`: a
-    host_ui.client.simulated.SimulatedBoards; false if the boards are real."""
+    host_ui.client.simulated.SimulationControl; false if the nodes are real."""
 
     def __init__(self, history: Live, client: Client, simulated=None):
         self._history = history
@@ -23,7 +23,7 @@ class BoardActions:
         self._begun: dict[Fault, list[Command]] = {}
 
     def offers(self, node: int, is_gone: bool, now_ms: int) -> dict[str, tuple[str, str]]:
-        """The actions for board `node`: {name: (label, the fault in words)}. `is_gone`: the board
+        """The actions for node `node`: {name: (label, the fault in words)}. `is_gone`: the node
         is silent."""
         power = "Restart", "reboot %d"
         if self._simulated:
@@ -35,17 +35,17 @@ class BoardActions:
         return offers | {"split": self._split(node, now_ms)}
 
     def _split(self, node: int, now_ms: int) -> tuple[str, str]:
-        """Split the board off from the others, or bring it back to them."""
+        """Split the node off from the others, or bring it back to them."""
         apart = self._split_off(now_ms)
         label = "Reconnect" if node in apart else "Split off"
         apart ^= {node}
-        sides = apart, set(self._history.model.nodes()) - apart
+        sides = apart, set(self._history.model.node_ids()) - apart
         if not all(sides):
             return label, "heal"
         return label, "partition " + " / ".join(" ".join(map(str, sorted(s))) for s in sides)
 
     def _split_off(self, now_ms):
-        """The boards that are split off."""
+        """The nodes that are split off."""
         faults = active_faults(self._history.model, now_ms)
         return set(next((f.groups[0] for f in faults if f.kind == "partition"), ()))
 
@@ -57,16 +57,16 @@ class BoardActions:
         self.tick(now_ms)
 
     def part(self, groups: list[list[int]], now_ms: int) -> None:
-        """From now on, each simulated board hears only the boards of its own group."""
+        """From now on, each simulated node hears only the nodes of its own group."""
         assert self._simulated is not None, "real boards cannot be partitioned this way"
         self._simulated.part(groups)
         between = " / ".join(" ".join(map(str, sorted(group))) for group in groups)
         self._note("partition %s for 600 s" % between, now_ms)
 
     def tick(self, now_ms: int) -> None:
-        """Note the faults that boards have begun."""
+        """Note the faults that nodes have begun."""
         for fault, commands in list(self._begun.items()):
-            # A board that does not answer may have begun it, too.
+            # A node that does not answer may have begun it, too.
             has_begun = not commands or any(c.state in (DONE, UNSURE) for c in commands)
             if has_begun:
                 self._note(str(fault), now_ms)

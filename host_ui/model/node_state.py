@@ -1,4 +1,4 @@
-"""What the frames of a board say about it. No Qt."""
+"""What the frames of a node say about it. No Qt."""
 
 from dataclasses import dataclass, field
 
@@ -7,16 +7,16 @@ from raftnow.host_ui.model.logs import Log
 from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.raft.names import ROLE_NAMES
 
-# {BoardState.role_name: its sign in tables}
+# {NodeState.role_name: its sign in tables}
 ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "follower": "●"}
 ROLE_SIGNS |= {"learner": "○", None: "·"}
 
 
 @dataclass(slots=True)
-class BoardState:
-    """One board. None in a field: not known."""
+class NodeState:
+    """One node. None in a field: not known."""
 
-    node: int
+    node_id: int
     heard_ms: int
     silent: bool = False
     role: int | None = None
@@ -36,7 +36,7 @@ class BoardState:
     heap: int | None = None  # bytes free
     uptime_s: int | None = None
     rssi: int | None = None  # dBm, at the collector
-    leader_rssi: int | None = None  # dBm, how this board receives the leader
+    leader_rssi: int | None = None  # dBm, how this node receives the leader
     incarnation: int | None = None
     epoch: int | None = None
     seq: int | None = None
@@ -56,7 +56,7 @@ class BoardState:
 
     @property
     def outdated(self) -> bool:
-        """True if the board has applied more entries than we see in `database`."""
+        """True if the node has applied more entries than we see in `database`."""
         if self.database is None or self.values_index is None:
             return False
         stated = self.applied_index
@@ -67,7 +67,7 @@ class BoardState:
 
 
 def counted(heard: int, known: int) -> str:
-    """`4 of 5 boards` if one is silent, else `5 boards`. There may be more boards that were already
+    """`4 of 5 nodes` if one is silent, else `5 nodes`. There may be more nodes that were already
     off when we began to listen."""
     number = str(known) if heard == known else "%d of %d" % (heard, known)
-    return number + (" board" if known == 1 else " boards")
+    return number + (" node" if known == 1 else " nodes")
