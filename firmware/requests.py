@@ -20,7 +20,7 @@ class Requests:
     Args:
         replica: A firmware.replica.Replica.
         status: A firmware.status.Status.
-        programs: A firmware.programs.current.Programs.
+        programs: A firmware.programs.current.AppManager.
         channels: A firmware.radio.channels.Channels, or None.
         gateway: A firmware.home.gateway.Gateway, or None.
         neighbours: A firmware.radio.neighbours.Neighbours.

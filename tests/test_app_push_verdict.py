@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 import typer
 
-from raftnow.host_ui.client.programs import Running
+from raftnow.host_ui.client.programs import AppStatus
 from raftnow.host_ui.client.requests import DONE, Reading
 from raftnow.raft.message import LEARNER, LINEARIZABLE, VOTER
 from raftnow.tools.cli import programs
@@ -15,7 +15,7 @@ ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
 
 
 def report(runs, shall_run, error="", failed=""):
-    return Running(runs, shall_run, OLD, 0, frozenset(), 0, 0, "app.py", error, failed)
+    return AppStatus(runs, shall_run, OLD, 0, frozenset(), 0, 0, "app.py", error, failed)
 
 
 WORKS = report(NEW, NEW)

@@ -16,7 +16,7 @@ import json
 from binascii import unhexlify
 
 from raftnow.firmware.config_values import is_decimal
-from raftnow.firmware.home.mqtt import OBEY, SEE, WANTED_MAX, Client
+from raftnow.firmware.home.mqtt import OBEY, SEE, WANTED_MAX, MqttClient
 from raftnow.raft import message as codes
 from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_place, set_command
 from raftnow.raft.message import const
@@ -70,7 +70,7 @@ class Home:
         self._ask_ms = 0  # when to propose it again
         will = self._base + "online", "offline"
         user = settings.user, settings.password
-        self._client = Client(stream, self._id, user, will, _GONE_S, replica.now_ms())
+        self._client = MqttClient(stream, self._id, user, will, _GONE_S, replica.now_ms())
 
     def turn(self, now_ms):
         """Take a few messages of the broker, and send it one that it lacks. Raises

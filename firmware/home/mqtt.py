@@ -79,7 +79,7 @@ class Stream:
         self._socket.close()
 
 
-class Client:
+class MqttClient:
     """`stream`: a Stream; `name`: the client id. If another client connects with the same one, the
     broker ends this connection, and gives the other one the messages that are not acknowledged.
     `user`: (name, password), empty texts if there is none. `will`: (topic, text) that the broker

@@ -32,7 +32,7 @@ class BoardPlatform(Platform):
 
     Args:
         replica: The node's firmware.replica.Replica.
-        programs: The node's firmware.programs.current.Programs.
+        programs: The node's firmware.programs.current.AppManager.
         is_boot: True if this is the first app since the board has started.
     """
 

@@ -33,7 +33,7 @@ _ANSWER_MS = const(100)
 _TRIAL_MS = const(30_000)  # a PC waits longer than this for a node to come back
 
 
-class Programs:
+class AppManager:
     """Program and patch of one node. `replica`: a firmware.replica.Replica; `status`: a
     firmware.status.Status; `files`: a firmware.storage.files.Files; `numbers`: a
     firmware.storage.nvs.Numbers; `restart(why)`: reset the chip.

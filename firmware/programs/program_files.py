@@ -67,7 +67,7 @@ def _check(files, name, number):
     """A generator that checks if file `name` is program `number`. Reads a piece with each `next`;
     yields None until the result is known, then True or False."""
     try:
-        program = Program(files, name)
+        program = AppFile(files, name)
         digest = sha256()
         for at in range(0, program.total, FREE_IN_PIECE):
             digest.update(program.read(at))
@@ -161,7 +161,7 @@ class Download:
                 pass  # all blocks at once, before the running program can take the room
 
 
-class Program:
+class AppFile:
     """A program on the flash, in file `name`. Raises OSError or ValueError if the file is missing
     or damaged."""
 
@@ -186,8 +186,8 @@ class Program:
 
 
 def load(files, number):
-    """Open program `number`; returns a Program. Raises like that."""
-    return Program(files, _FILES + str(number))
+    """Open program `number`; returns an AppFile. Raises like that."""
+    return AppFile(files, _FILES + str(number))
 
 
 def mount(files, number):
@@ -195,7 +195,7 @@ def mount(files, number):
     first."""
     import vfs  # not on a PC
 
-    folder = Folder(load(files, number))
+    folder = AppFileSystem(load(files, number))
     vfs.mount(folder, _FOLDER)
     sys.path.insert(0, _FOLDER)
     return folder.names
@@ -213,8 +213,8 @@ def unmount():
         pass
 
 
-class Folder:
-    """A read-only file system with the modules of `program`, a Program. MicroPython calls the
+class AppFileSystem:
+    """A read-only file system with the modules of `program`, an AppFile. MicroPython calls the
     methods. `names`: of the modules. Raises ValueError if the first line is damaged."""
 
     def __init__(self, program):

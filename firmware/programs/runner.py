@@ -194,7 +194,7 @@ class Runner:
 
     Args:
         replica: The node's firmware.replica.Replica.
-        programs: The node's firmware.programs.current.Programs.
+        programs: The node's firmware.programs.current.AppManager.
         platform: The board or simulated node.
         crashes: The node's firmware.health.crashes.Crashes.
         is_boot: True if this is the first app since the node has started.

@@ -44,7 +44,7 @@ def complaint_texts(complaints: Mapping[int, str | None]) -> list[str]:
 
 
 @dataclass(slots=True, frozen=True)
-class Running:
+class AppStatus:
     """What a node says about its programs. Each program has a number; 0: no program."""
 
     runs: int
@@ -73,7 +73,7 @@ class Running:
         return 1 - missing / pieces_of(size) if missing else None
 
     @classmethod
-    def read(cls, data: bytes) -> Running:
+    def read(cls, data: bytes) -> AppStatus:
         """Decode the answer of a node. Raises ValueError."""
         size = calcsize(HEAD)
         if len(data) < size:
@@ -133,7 +133,7 @@ class Push:
         has_turn = not self._rounds
         self.holds = []
         for reading in self._readings:
-            node, running = reading.node, reading.values_as(Running)
+            node, running = reading.node, reading.values_as(AppStatus)
             if running is None:
                 self._nodes.remove(node)
                 if reading.reason:

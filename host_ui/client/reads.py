@@ -22,7 +22,7 @@ from raftnow.firmware.home.gateway import read_status
 from raftnow.firmware.radio import neighbours
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client.database import contents, database_of
-from raftnow.host_ui.client.programs import Running
+from raftnow.host_ui.client.programs import AppStatus
 from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_node
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
@@ -43,7 +43,7 @@ _READ = {
     COUNTS: counts.decode,
     NEIGHBOURS: neighbours.decode,
     WEAR: counts.decode_wear,
-    PROGRAM: Running.read,
+    PROGRAM: AppStatus.read,
     HOME: read_status,
     FIRMWARE: bytes,
 }

@@ -14,7 +14,7 @@ from random import Random
 from threading import Timer
 
 from raftnow.firmware.admin import HOME
-from raftnow.firmware.home.mqtt import SEE, Client, Stream
+from raftnow.firmware.home.mqtt import SEE, MqttClient, Stream
 from raftnow.host_ui.client.database import commands_of, parsed_command
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import APPEND, COMMITTED, STALE
@@ -78,7 +78,7 @@ class Broker:
         return home("127.0.0.1", self.port) | {"things": things}
 
 
-class Person(Client):
+class Person(MqttClient):
     """Somebody else at the broker, as Home Assistant is; `room`: the cluster's name.
 
     `told`: {topic: all that came there}, without "raftnow/ROOM/"."""

@@ -8,7 +8,7 @@ from raftnow.firmware.admin import ORDER_PATCH, ORDER_RUN, PROGRAM
 from raftnow.firmware.programs import program_files
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.programs import Push, Running
+from raftnow.host_ui.client.programs import AppStatus, Push
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.database import set_command
 from raftnow.raft.message import COMMITTED, ORDER, PIECE, POLL, STALE, STATUS
@@ -152,7 +152,7 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
     shop.frames.clear()
     assert shop.run(10_000, step)
     told = [one for one in shop.of(STATUS, 2) if one.part == PROGRAM]
-    shares = [Running.read(one.data).share(SIZE) for one in told]
+    shares = [AppStatus.read(one.data).share(SIZE) for one in told]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
     order = shop.order(image)

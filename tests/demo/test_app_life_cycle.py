@@ -7,7 +7,7 @@ import pytest
 from raftnow.firmware.admin import ORDER_RUN
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.firmware.programs.program_files import FREE_IN_PIECE
-from raftnow.host_ui.client.programs import Running
+from raftnow.host_ui.client.programs import AppStatus
 from raftnow.raft.message import FIRST_PC, PIECE
 from raftnow.tools.boards.program import pack
 from tests import app_endings
@@ -45,7 +45,7 @@ def push(world, name, source):
 def reports(world):
     """What each node that is up tells a client about its app."""
     drivers = [node.driver for node in world.alive()]
-    return [Running.read(driver.programs.status(driver.replica.now_ms())) for driver in drivers]
+    return [AppStatus.read(driver.programs.status(driver.replica.now_ms())) for driver in drivers]
 
 
 def texts(said):

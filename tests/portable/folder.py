@@ -4,8 +4,8 @@ import os
 import sys
 
 
-class Folder:
-    """`with Folder(name):` the present folder is an empty one in build/."""
+class TemporaryFolder:
+    """`with TemporaryFolder(name):` the present folder is an empty one in build/."""
 
     def __init__(self, name):
         self._name = name + "." + sys.implementation.name  # both may run at once

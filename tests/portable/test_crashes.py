@@ -5,7 +5,7 @@ import os
 from raftnow.firmware.health import crashes
 from raftnow.firmware.health.crashes import LOG, LOG_MAX, MANY, OLD_LOG, Crashes
 from raftnow.tools.sim.memory_store import MemoryNumbers
-from tests.portable.folder import Folder
+from tests.portable.folder import TemporaryFolder
 
 POWER_ON, RESET, WATCHDOG, SOFT = 1, 2, 3, 5
 
@@ -89,7 +89,7 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
 
 
 def test_the_log_keeps_the_last_entries_and_stays_small():
-    with Folder("crashes"):
+    with TemporaryFolder("crashes"):
         crashes.write("first")
         crashes.write("second", lambda stream: stream.write(b"why"))
         assert read() == "first\n\nsecond\nwhy\n"
@@ -108,7 +108,7 @@ def test_a_long_entry_is_cut():
         for _ in range(1000):
             assert stream.write(b"deep recursion") == 14
 
-    with Folder("crashes"):
+    with TemporaryFolder("crashes"):
         crashes.write("one", tell)
         crashes.write("two")
         assert len(read()) < LOG_MAX // 2 and read().endswith("\ntwo\n\n")
@@ -124,7 +124,7 @@ def test_on_a_full_flash_older_entries_are_deleted():
             raise OSError(28)
         append(head, tell)
 
-    with Folder("crashes"):
+    with TemporaryFolder("crashes"):
         for path in (LOG, OLD_LOG):
             with open(path, "w") as file:
                 file.write("old")

@@ -4,7 +4,7 @@ from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
 from raftnow.firmware.home.entities import identifier, level, place_of, typed
 from raftnow.firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Settings, read_status
-from raftnow.firmware.home.mqtt import Client
+from raftnow.firmware.home.mqtt import MqttClient
 from raftnow.raft.database import set_command
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_broker import Broker, Router
@@ -274,7 +274,7 @@ class Crowded:
 
 def test_messages_wait_where_they_take_no_heap():
     stream = Crowded()
-    client = Client(stream, "me", ("", ""), ("will", ""), 10, 0)
+    client = MqttClient(stream, "me", ("", ""), ("will", ""), 10, 0)
     heard = 0
     while heard < 90:
         heard += client.turn(0) is not None

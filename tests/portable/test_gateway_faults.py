@@ -201,7 +201,7 @@ def weight(value) -> int:
     """Roughly the bytes that the gateway's own objects and containers keep alive."""
     if isinstance(value, (str, bytes, bytearray)):
         return 16 + len(value)
-    if type(value).__name__ in ("Home", "Client"):
+    if type(value).__name__ in ("Home", "MqttClient"):
         value = list(value.__dict__.values())
     elif isinstance(value, dict):
         value = list(value) + list(value.values())

@@ -9,7 +9,7 @@ from raftnow.firmware.programs.deploy import SPARE_KB
 from raftnow.firmware.programs.program_files import FREE_IN_PIECE
 from raftnow.firmware.storage.files import Files
 from raftnow.tools.sim.rng import Rng
-from tests.portable.folder import Folder
+from tests.portable.folder import TemporaryFolder
 from tests.portable.table import raises
 
 FILES = Files()
@@ -17,7 +17,7 @@ _BLOCK = 4096
 _SIZE = 9_000
 
 
-class Elsewhere(Folder):
+class Elsewhere(TemporaryFolder):
     """Files are in an empty folder: on MicroPython a littlefs, whose `disk` counts its erases."""
 
     def __enter__(self):
@@ -97,7 +97,7 @@ def test_pieces_may_arrive_in_any_order_and_the_flash_hardly_wears():
 
 def test_the_modules_of_a_program_are_files_in_a_folder():
     with Elsewhere("programs"):
-        folder = program_files.Folder(
+        folder = program_files.AppFileSystem(
             program_files.load(FILES, arrive(image_of(b"a", 500), Rng(2)))
         )
         assert folder.names == ["lamp", "rooms"]

@@ -42,7 +42,7 @@ async def main(cluster):
 """
 
 
-class Running(VirtualCluster):
+class ClusterWithApp(VirtualCluster):
     """Three virtual boards with the program `source`."""
 
     def __init__(self, source, **options):
@@ -78,7 +78,7 @@ class Running(VirtualCluster):
 
 def test_only_a_leader_with_a_majority_switches_the_relay():
     source = (EXAMPLES / "failover.py").read_text() + REPORTS % "now = Pin(RELAY).value()"
-    with Running(source) as running:
+    with ClusterWithApp(source) as running:
         leader = running.leader()
         nodes = list(running.cluster.nodes)
         eventually(lambda: [running.now(n) for n in nodes] == ["01"[n == leader] for n in nodes])
@@ -98,7 +98,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
                 await asyncio.sleep(0.2)
                 Pin(0).value(1)
             now = "pressed\""""
-    with Running((EXAMPLES / "lamp.py").read_text() + REPORTS % press) as running:
+    with ClusterWithApp((EXAMPLES / "lamp.py").read_text() + REPORTS % press) as running:
 
         def lamps():
             return [running.boards.level(running.board(node), 2) for node in (1, 2, 3)]
@@ -119,7 +119,7 @@ def test_a_button_on_any_board_raises_the_set_point_of_all():
         "await asyncio.sleep(1); Pin(BUTTON).value(0); await asyncio.sleep(0.1);"
         ' Pin(BUTTON).value(1); now = "pressed"'
     )
-    with Running(source) as running:
+    with ClusterWithApp(source) as running:
         # Each board's finger presses again and again; a press before there is a leader is told.
         for node in running.cluster.nodes:
             running.wait_for(node, "set-point 6")
@@ -127,7 +127,7 @@ def test_a_button_on_any_board_raises_the_set_point_of_all():
 
 def test_if_the_board_that_measures_fails_another_one_measures():
     source = (EXAMPLES / "standby.py").read_text().replace("PERIOD_S = 1", "PERIOD_S = 0.2")
-    with Running(source + REPORTS % "now = await cluster.get(COUNT, 0)") as running:
+    with ClusterWithApp(source + REPORTS % "now = await cluster.get(COUNT, 0)") as running:
         leader = running.leader()
         other = next(node for node in running.cluster.nodes if node != leader)
         eventually(lambda: int(running.now(other) or 0) >= 3)
@@ -138,7 +138,7 @@ def test_if_the_board_that_measures_fails_another_one_measures():
 
 def test_all_boards_blink_together_and_a_restarted_one_joins_in():
     report = REPORTS % "now = cluster.clock_ms() // HALF_MS"
-    with Running((EXAMPLES / "blink.py").read_text() + report) as running:
+    with ClusterWithApp((EXAMPLES / "blink.py").read_text() + report) as running:
         nodes = list(running.cluster.nodes)
         other = next(node for node in nodes if node != running.leader())
 
@@ -155,7 +155,7 @@ def test_all_boards_blink_together_and_a_restarted_one_joins_in():
 
 def test_a_standby_that_sleeps_shows_what_was_set_meanwhile():
     source = (EXAMPLES / "sleeper.py").read_text().replace("60_000", "1000")
-    with Running("async def main(cluster):\n    pass\n") as running:
+    with ClusterWithApp("async def main(cluster):\n    pass\n") as running:
         running.leader()
         config = running.cluster.node_config(4) | {"voters": []}
         files = start_files() | {"/app.py": source}
@@ -170,7 +170,7 @@ def test_a_standby_that_sleeps_shows_what_was_set_meanwhile():
 
 def test_the_rooms_of_a_house_reach_the_goal():
     source = (EXAMPLES / "house.py").read_text().replace("PERIOD_S = 2", "PERIOD_S = 0.1")
-    with Running(source) as running, running.link() as link:
+    with ClusterWithApp(source) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
         assert link.set(leader, "goal", 21, WAIT_S).state == "committed"
         house = {"goal": 21, "room 1": 21, "room 2": 21, "room 3": 21}
@@ -181,7 +181,7 @@ def test_the_rooms_of_a_house_reach_the_goal():
 
 def test_a_program_that_raises_is_started_again():
     """The traceback names files and lines, also those of the firmware."""
-    with Running("async def main(cluster):\n    await cluster.set(-1, 1)\n") as running:
+    with ClusterWithApp("async def main(cluster):\n    await cluster.set(-1, 1)\n") as running:
         for node in running.cluster.nodes:
             console = running.wait_for(node, "started again in 2 s")
             assert 'File "app.py", line 2, in main' in console
@@ -217,7 +217,7 @@ async def main(cluster):
     finally:
         print("ENDS")
 """
-    with Running(source % begins) as running:
+    with ClusterWithApp(source % begins) as running:
         console = running.wait_for(1, "started again in 2 s")
         assert "app.py line 5: ValueError: dark" in console and console.count("ENDS") == 2
 
@@ -249,7 +249,7 @@ async def main(cluster):
     finally:
         print("ENDS main")
 """
-    with Running(source) as running:
+    with ClusterWithApp(source) as running:
         console = running.wait_for(1, "started again in 4 s")
         said = re.findall("ENDS (.*)", console)
         assert sorted(said) == sorted(3 * ["main", "waiter", "writer"]), said
@@ -283,7 +283,7 @@ async def main(cluster):
     os.chdir("/elsewhere")
     raise ValueError("lost")
 """
-    with Running(source) as running:
+    with ClusterWithApp(source) as running:
         running.wait_for(1, "started again in 2 s")
         with running.link() as link:
             assert link.read(1, 10, STALE, WEAR).values  # for which a module has to be loaded
@@ -304,7 +304,7 @@ async def main(cluster):
     ],
 )
 def test_a_program_that_cannot_start_does_not_stop_the_node(source, says):
-    with Running(source) as running:
+    with ClusterWithApp(source) as running:
         for node in running.cluster.nodes:
             running.wait_for(node, says)
         running.commits(1, 2, 34)
@@ -331,7 +331,7 @@ async def main(cluster):
         time.sleep(0.4)
         await asyncio.sleep(1)
 """
-    with Running(source) as running:
+    with ClusterWithApp(source) as running:
         running.leader()
         found = running.wait_for(1, "use await")
         held_ms = int(re.search(r"app.py held this node for (\d+) ms", found).group(1))
@@ -356,7 +356,7 @@ def is_ack_of(node, heard):
 
 
 def test_a_program_that_blocks_for_long_is_stopped():
-    with Running(BLOCKS) as running:
+    with ClusterWithApp(BLOCKS) as running:
         heard = []
         with Link.to(running.cluster, heard.append) as link:
             leader = link.wait_leader(WAIT_S)
@@ -391,7 +391,7 @@ async def main(cluster):
         except:
             %s
 """
-    with Running(source % then) as running:
+    with ClusterWithApp(source % then) as running:
         for node in running.cluster.nodes:
             running.wait_for(node, says)
         running.commits(1, 2, 34)
@@ -427,14 +427,14 @@ async def main(cluster):
 
 def test_frames_that_wait_do_not_count_as_memory_of_the_program():
     """Frames that wait take 13 of the 41 KB that are left for Wi-Fi."""
-    with Running(SENDS) as running:
+    with ClusterWithApp(SENDS) as running:
         for node in running.cluster.nodes:
             assert "took the memory" not in running.wait_for(node, "WELL")
 
 
 def test_a_program_that_takes_the_memory_of_wifi_for_good_is_left_out():
     """The memory cannot be freed: it belongs to a module of the firmware."""
-    with Running(HOARDS) as running, running.link() as link:
+    with ClusterWithApp(HOARDS) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
         link.set(leader, 0, leader, WAIT_S)
         running.wait_for(leader, "it is left out until the next start")
@@ -465,7 +465,7 @@ async def main(cluster):
 def test_a_program_in_a_router_s_network_keeps_its_board_on_that_channel():
     """The chip refuses to leave the channel. That has crashed the board when it visited others."""
     router = {"ssid": "home", "key": "eight letters", "channel": 1}
-    with Running(JOINS, wifi=router) as running, running.link() as link:
+    with ClusterWithApp(JOINS, wifi=router) as running, running.link() as link:
         link.wait_leader(WAIT_S)
         link.set(None, 0, 1, WAIT_S)
         running.wait_for(1, "JOINED")

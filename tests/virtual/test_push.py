@@ -12,7 +12,7 @@ from raftnow.firmware.programs.program_files import number_of
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import ORDER, PIECE
-from raftnow.tools.boards.program import Program
+from raftnow.tools.boards.program import PackedApp
 from raftnow.tools.boards.program import push as send
 from raftnow.tools.cli import programs
 from raftnow.tools.cli.main import app
@@ -158,7 +158,7 @@ def test_no_program_stops_a_board_for_good(room):
         assert code == 1 and "crashed again" in told, told
     with Link.to(room.cluster) as link:
         image = b"my lamp 12\n" + bytes(12)
-        bad = Program("my lamp.py", image, number_of(sha256(image).digest()))
+        bad = PackedApp("my lamp.py", image, number_of(sha256(image).digest()))
         members = link.present()
         send(link, bad, list(members))
         link.order(ORDER_RUN, bad.number, WAIT_S)

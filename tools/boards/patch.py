@@ -12,7 +12,7 @@ from raftnow.host_ui.client.requests import REFUSED
 from raftnow.raft.message import STALE
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.program import Program, pack, push
+from raftnow.tools.boards.program import PackedApp, pack, push
 from raftnow.tools.boards.source import check_size
 from raftnow.tools.boards.update import rolling
 
@@ -71,7 +71,7 @@ def look(link: Link, node: int) -> Firmware | None:
     )
 
 
-def make(hashes: bytes, root: Path = build.ROOT) -> Program:
+def make(hashes: bytes, root: Path = build.ROOT) -> PackedApp:
     """What boards whose firmware has these `hashes` lack of the sources in `root`; its number is 0
     if they lack nothing. Raises BoardError if that takes a cable."""
     known = {hashes[at : at + _HASH_SIZE] for at in range(0, len(hashes), _HASH_SIZE)}
@@ -81,7 +81,7 @@ def make(hashes: bytes, root: Path = build.ROOT) -> Program:
         if one not in known
     ]
     if not changed:
-        return Program("", b"", 0)
+        return PackedApp("", b"", 0)
     modules = {patches.firmware_name(hashes): b""}
     needed = needed_at_start(root)
     for path in changed:

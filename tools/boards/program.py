@@ -24,7 +24,7 @@ MODULES = """
 """
 
 
-class Program(NamedTuple):
+class PackedApp(NamedTuple):
     """`name`: of its file. `image`: all its modules. `number`: nodes know it by this."""
 
     name: str
@@ -32,7 +32,7 @@ class Program(NamedTuple):
     number: int
 
 
-def load(path: Path, is_source: bool = False) -> Program:
+def load(path: Path, is_source: bool = False) -> PackedApp:
     """Load the program in a file, or in a folder of files, of which one has `main`. `is_source`:
     pack the source, for simulated nodes; it must compile for real ones all the same. Raises
     BoardError, with file and line, if boards could not run it."""
@@ -64,16 +64,16 @@ def load(path: Path, is_source: bool = False) -> Program:
     return program
 
 
-def pack(name: str, modules: dict[str, bytes]) -> Program:
-    """Pack `modules`, {name: its .mpy file}, to a Program. BoardError if there are too many."""
+def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
+    """Pack `modules`, {name: its .mpy file}, to a PackedApp. BoardError if there are too many."""
     head = " ".join("%s %d" % (module, len(data)) for module, data in modules.items())
     image = head.encode() + b"\n" + b"".join(modules.values())
     if len(head) >= FREE_IN_PIECE:
         raise BoardError("%s: it has too many files: put several into one" % name)
-    return Program(name, image, number_of(hashlib.sha256(image).digest()))
+    return PackedApp(name, image, number_of(hashlib.sha256(image).digest()))
 
 
-def push(link: Link, program: Program, nodes: list[int]) -> list[int]:
+def push(link: Link, program: PackedApp, nodes: list[int]) -> list[int]:
     """Send it to these `nodes`, which do not run it yet, and return those that have it now. Raises
     BoardError if most do not get it."""
     pushed = Push(link.client, program.number, program.image, nodes)

@@ -9,7 +9,7 @@ import typer
 from raftnow.firmware.admin import ORDER_RUN, PROGRAM
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import say
-from raftnow.host_ui.client.programs import Running, complaint_texts
+from raftnow.host_ui.client.programs import AppStatus, complaint_texts
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
 from raftnow.tools.boards.patch import look as look_at_firmware
 from raftnow.tools.boards.program import load
@@ -97,18 +97,18 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
     raise typer.Exit(0 if is_well else 1)
 
 
-def _runs_another_app(link: Link, found: dict[int, Running | None], number: int) -> bool:
+def _runs_another_app(link: Link, found: dict[int, AppStatus | None], number: int) -> bool:
     """True if the cluster's app is certainly not `number`. A node that has just restarted reports
     an old number, so its answer is confirmed by a linearizable read."""
     for node, report in found.items():
         if report and report.shall_run != number:
-            confirmed = link.read(node, ANSWER_S, LINEARIZABLE, PROGRAM).values_as(Running)
+            confirmed = link.read(node, ANSWER_S, LINEARIZABLE, PROGRAM).values_as(AppStatus)
             if confirmed:
                 return confirmed.shall_run != number
     return False
 
 
-def _fail_as_replaced(found: dict[int, Running | None], number: int) -> None:
+def _fail_as_replaced(found: dict[int, AppStatus | None], number: int) -> None:
     """Show the errors of app `number`, and none of the app that runs instead; exit."""
     errors = {
         node: report and (report.error if report.runs == number else report.failed)
@@ -120,11 +120,11 @@ def _fail_as_replaced(found: dict[int, Running | None], number: int) -> None:
     fail("it fails on most nodes, so all nodes went back to the previous program")
 
 
-def look(link: Link, members: list[int]) -> dict[int, Running | None]:
+def look(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
     """{id: which program the node runs, and its errors}; None if the node does not answer."""
     readings = [link.client.read(node, link.now_ms(), STALE, PROGRAM) for node in members]
     link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)
-    return {reading.node: reading.values_as(Running) for reading in readings}
+    return {reading.node: reading.values_as(AppStatus) for reading in readings}
 
 
 def lines(found):

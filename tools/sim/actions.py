@@ -20,7 +20,7 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import COMMITTED, FIRST_PC, LINEARIZABLE, PIECE, STALE, Message
 from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.checks import Checks
-from raftnow.tools.sim.client import Client
+from raftnow.tools.sim.client import SimulatedClient
 from raftnow.tools.sim.node import RXBUF_BYTES, SimulatedNode
 from raftnow.tools.sim.scenario_parser import form, spelled
 
@@ -87,7 +87,7 @@ class Actions:
     air: Air
     checks: Checks
     nodes: dict[int, SimulatedNode]
-    clients: list[Client]
+    clients: list[SimulatedClient]
     proposals: list[Proposal]
     readings: list[Reading]
     sent: deque[bytes]
@@ -249,7 +249,7 @@ class Actions:
         within this time, it asks another one."""
         number = len(self.clients)
         random = Random("%d/client %d" % (self.seed, number))
-        self.clients.append(Client(self, FIRST_PC + number, random, patience_ms))
+        self.clients.append(SimulatedClient(self, FIRST_PC + number, random, patience_ms))
 
     @action("order transfer A")
     def transfer(self, target: int) -> bool:

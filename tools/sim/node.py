@@ -12,8 +12,8 @@ from random import Random
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.faults import Faults
-from raftnow.firmware.programs.current import Programs
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE, PIECES_MAX, Folder, load
+from raftnow.firmware.programs.current import AppManager
+from raftnow.firmware.programs.program_files import FREE_IN_PIECE, PIECES_MAX, AppFileSystem, load
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ringstore import RingStore
 from raftnow.raft.auth import KeyRing, cluster_hash
@@ -307,7 +307,7 @@ class SimulatedNode:
         return self.driver
 
     @property
-    def programs(self) -> Programs:
+    def programs(self) -> AppManager:
         """The apps of a node that has power."""
         assert self.running.programs is not None
         return self.running.programs
@@ -377,7 +377,7 @@ class SimulatedNode:
         there is none. Raises ValueError if it cannot be read."""
         found = {}
         if self.programs.runs:
-            folder = Folder(load(self.files, self.programs.runs))
+            folder = AppFileSystem(load(self.files, self.programs.runs))
             source = bytearray(PIECES_MAX * FREE_IN_PIECE)
             for name in folder.names:
                 size = folder.open("/%s.mpy" % name, "rb").readinto(source)

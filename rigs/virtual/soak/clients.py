@@ -71,8 +71,8 @@ class Notes:
         self.history.operations.append(operation)
 
 
-class Client:
-    """Client `name` (one word) on `link`. It asks the nodes `nodes`; `random` chooses the
+class SoakClient:
+    """The client `name` (one word) on `link`. It asks the nodes `nodes`; `random` chooses the
     requests."""
 
     def __init__(self, name, link, nodes, random, notes):

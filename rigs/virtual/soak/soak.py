@@ -13,7 +13,7 @@ from raftnow.host_ui.model.linearizable import check
 from raftnow.raft.message import APPEND, COMMITTED, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.build import DATA, ROOT
 from rigs.virtual.cluster import VirtualCluster
-from rigs.virtual.soak.clients import Client, Notes, now_us
+from rigs.virtual.soak.clients import Notes, SoakClient, now_us
 from rigs.virtual.soak.nemesis import Nemesis, schedule
 
 NODES = 5
@@ -99,7 +99,7 @@ class _Soak:
         self._clients = []
         for number, link in enumerate(self._links * CLIENTS_A_LINK, 1):
             draws = Random("%d/%d" % (seed, number))
-            self._clients.append(Client("pc%d" % number, link, self._nodes, draws, self.notes))
+            self._clients.append(SoakClient("pc%d" % number, link, self._nodes, draws, self.notes))
 
     def run(self, seconds):
         """Cause faults and send requests for this time, then wait for the last answers."""
