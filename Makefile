@@ -34,10 +34,10 @@ DOCS_NEEDS := $(VENV)/docs.installed build/official
 
 .DEFAULT_GOAL := help
 .PHONY: help demo flash viewer web setup test test-all lint sim fuzz shrink explore powercuts mutants \
-	soak home assistant bench ram rewrite pictures computers docs lock qt clean
+	soak mqtt home-assistant bench ram regen screenshots platforms docs lock qt clean
 
 help: ## show this list
-	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 12
+	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 16
 
 # For users.
 
@@ -91,11 +91,11 @@ mutants: $(VENV)/test.installed ## put known bugs into the firmware: the tests m
 soak: $(VENV)/test.installed ## run virtual boards with faults for MINUTES=n
 	@$(RIGS) soak $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(NODES:%=--nodes %) $(ARGS)
 
-home: $(VENV)/test.installed ## test virtual boards with Mosquitto
-	@$(RIGS) home $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)
+mqtt: $(VENV)/test.installed ## test virtual boards with Mosquitto
+	@$(RIGS) mqtt $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)
 
-assistant: $(VENV)/test.installed ## test virtual boards with a real Home Assistant
-	@$(RIGS) assistant $(ARGS)
+home-assistant: $(VENV)/test.installed ## test virtual boards with a real Home Assistant
+	@$(RIGS) home-assistant $(ARGS)
 
 bench: $(VENV)/test.installed ## measure airtime, latency and failover in the simulator
 	@$(RIGS) bench $(NAME:%=--name %) $(ARGS)
@@ -103,16 +103,16 @@ bench: $(VENV)/test.installed ## measure airtime, latency and failover in the si
 ram: $(VENV)/test.installed build/official ## measure how much of a board's memory raftnow needs
 	@$(RIGS) ram $(ARGS)
 
-computers: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi
-	@$(BIN)/python .ci/computers
+platforms: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi
+	@$(BIN)/python .ci/platforms
 
 # Documentation.
 
-rewrite: $(VENV)/test.installed ## update the generated parts of docs/ and the scenarios; read the diff
-	@$(RIGS) rewrite
+regen: $(VENV)/test.installed ## update the generated parts of docs/ and the scenarios; read the diff
+	@$(RIGS) regen
 
-pictures: qt $(VENV)/test.installed $(VENV)/docs.installed ## take the screenshots in docs/
-	@$(RIGS) pictures
+screenshots: qt $(VENV)/test.installed $(VENV)/docs.installed ## take the screenshots in docs/
+	@$(RIGS) screenshots
 
 docs: $(DOCS_NEEDS) ## build the website in build/site
 	@rm -rf build/pages && mkdir -p build/pages/tools
@@ -156,8 +156,8 @@ build/official: | $(VENV)/base.installed
 # says what to install.
 qt: $(VENV)/viewer.installed
 	@[ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null \
-		|| dpkg -s $$(cat host_ui/window/debian-packages.txt) >/dev/null 2>&1 \
-		|| (set -x; apt-get update -qq && xargs apt-get install -qq --no-install-recommends <host_ui/window/debian-packages.txt)
+		|| dpkg -s $$(cat host_ui/viewer/debian-packages.txt) >/dev/null 2>&1 \
+		|| (set -x; apt-get update -qq && xargs apt-get install -qq --no-install-recommends <host_ui/viewer/debian-packages.txt)
 
 EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-default-groups
 lock: ## update requirements/ from pyproject.toml; needs uv

@@ -9,8 +9,8 @@ import os
 import select
 import socket
 
+from raftnow.collector.bridge import Collector
 from raftnow.collector.finder import Finder
-from raftnow.collector.relay import Collector
 from raftnow.collector.serial import SerialSocket
 from raftnow.collector.wifi import AccessPoint, Station
 from raftnow.firmware.health import supervisor

@@ -13,7 +13,7 @@ COUNTS = const(2)  # firmware.health.counts
 NEIGHBOURS = const(3)  # firmware.radio.neighbours
 WEAR = const(4)  # firmware.health.counts
 PROGRAM = const(5)  # firmware.programs.current
-HOME = const(6)  # firmware.home.gateway
+HOME = const(6)  # firmware.gateway.gateway
 PIECES = const(7)  # the PIECE of program `request` that begins at `offset`
 FIRMWARE = const(8)  # which sources it was made from (firmware.programs.patches)
 

@@ -22,7 +22,7 @@ class Requests:
         status: A firmware.status.Status.
         programs: A firmware.programs.current.AppManager.
         channels: A firmware.radio.channels.Channels, or None.
-        gateway: A firmware.home.gateway.Gateway, or None.
+        gateway: A firmware.gateway.gateway.Gateway, or None.
         neighbours: A firmware.radio.neighbours.Neighbours.
         faults: A firmware.faults.Faults, or None.
         store: The journal's firmware.storage.store.Store.

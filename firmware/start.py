@@ -79,7 +79,7 @@ def member(config):
         )
     router = None
     if config.home is not None:
-        from raftnow.firmware.home.wifi import Router
+        from raftnow.firmware.gateway.wifi import Router
 
         router = Router(radio, config.home.wifi, config.home.wifi_password)
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]

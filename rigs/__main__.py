@@ -183,7 +183,7 @@ def soak(
 
 
 @group.command()
-def home(
+def mqtt(
     deaths: Annotated[int, typer.Option(min=1, help="The number of power cuts.")] = 20,
     minutes: Annotated[
         float, typer.Option(min=0, help="Let router and broker fail instead, for this long.")
@@ -195,13 +195,15 @@ def home(
     This needs the program mosquitto. It prints a line for each fault. The last
     line is a JSON object.
     """
-    from rigs.virtual import home as homes
+    from rigs.virtual import mqtt as mqtt_rig
 
-    report(homes.trouble(minutes, seed, progress) if minutes else homes.serve(deaths, progress))
+    report(
+        mqtt_rig.trouble(minutes, seed, progress) if minutes else mqtt_rig.serve(deaths, progress)
+    )
 
 
 @group.command()
-def assistant(
+def home_assistant(
     hass: Annotated[str, typer.Option(help="The program of Home Assistant.")] = "hass",
     seconds: Annotated[
         float, typer.Option(min=0, help="Leave it running for this many seconds, to look at it.")
@@ -212,13 +214,13 @@ def assistant(
     This needs the program mosquitto, and the package homeassistant in its own
     environment. The last line is a JSON object.
     """
-    from rigs.virtual import assistant as assistants
+    from rigs.virtual import home_assistant as home_assistant_rig
 
-    report(assistants.run(hass, seconds, progress))
+    report(home_assistant_rig.run(hass, seconds, progress))
 
 
 @group.command()
-def rewrite():
+def regen():
     """Update the generated parts of docs/ and the output in the scenario files."""
     from raftnow.tools.sim import scenario
     from rigs import scenarios
@@ -236,17 +238,17 @@ def rewrite():
 
 
 @group.command()
-def pictures():
-    """Take the pictures in docs/ from the running demo."""
+def screenshots():
+    """Take the screenshots in docs/ from the running demo."""
     if not has_screen():
         os.environ["QT_QPA_PLATFORM"] = "offscreen"
-    from rigs.docs import browsing, film, pictures
+    from rigs.docs import browsing, film, screenshots
 
     try:
-        pictures.take(pictures.FOLDER)
-        film.shoot(pictures.FOLDER / film.NAME)
-        browsing.take(pictures.FOLDER)
-    except (browsing.NoBrowser, pictures.PictureError) as error:
+        screenshots.take(screenshots.FOLDER)
+        film.shoot(screenshots.FOLDER / film.NAME)
+        browsing.take(screenshots.FOLDER)
+    except (browsing.NoBrowser, screenshots.PictureError) as error:
         fail(str(error))
 
 

@@ -12,13 +12,13 @@ import io
 from collections.abc import Callable
 from random import Random
 
-from raftnow.firmware.home import entities, gateway
+from raftnow.firmware.gateway import entities, gateway
 from raftnow.firmware.storage import nvs
 from raftnow.raft.message import FORWARD, LEADER, ORDER
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.boards.program import pack
-from raftnow.tools.demo.home import home
+from raftnow.tools.demo.gateway import home
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim import campaign, endurance
 from raftnow.tools.sim.faults import LIVENESS_MS, Faults, demand, settle

@@ -22,7 +22,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.sim.rng import Rng
-from tests.portable.table import told
+from tests.portable.network import told
 from tests.random_frames import RandomFrames
 
 CLUSTER = "test"

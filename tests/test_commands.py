@@ -163,7 +163,7 @@ def test_commands_print_only_with_the_safe_function():
 @pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])
 def test_the_command_for_a_missing_package_only_installs_it(garden, monkeypatch, extra, package):
     for name in list(sys.modules):
-        ours = name.endswith((".host_ui.web", ".tools.boards.flash", ".tools.boards.chip"))
+        ours = name.endswith((".host_ui.web_server", ".tools.boards.flash", ".tools.boards.chip"))
         if ours or name.split(".")[0] == package:
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, package, None)

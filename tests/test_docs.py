@@ -29,7 +29,7 @@ TESTS = "\n".join(p.read_text() for p in (ROOT / "tests").rglob("test_*.py"))
 @pytest.mark.parametrize("path", tables.DOCUMENTS, ids=lambda path: path.stem)
 def test_the_generated_parts_are_up_to_date(path):
     text = path.read_text()
-    assert tables.rewritten(path, text) == text, "run 'make rewrite' and read the diff"
+    assert tables.rewritten(path, text) == text, "run 'make regen' and read the diff"
     for table in tables.DOCUMENTS[path]().values():
         other = text.replace(table, "something else\n", 1)
         assert other != text and tables.rewritten(path, other) == text

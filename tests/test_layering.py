@@ -169,6 +169,6 @@ def test_code_between_steps_changes_the_core_only_through_the_replica():
     wrong = "self._raft.share(x); raft.outbox.add(x); raft.role = 1; replica.reads.begin(x)"
     assert len(unnoticed_changes(wrong)) == 4
     paths = [ROOT / "firmware/cluster.py", ROOT / "firmware/node.py"]
-    paths += [*ROOT.glob("firmware/home/*.py"), *ROOT.glob("firmware/programs/*runner.py")]
+    paths += [*ROOT.glob("firmware/gateway/*.py"), *ROOT.glob("firmware/programs/*runner.py")]
     for path in paths:
         assert unnoticed_changes(path.read_text()) == [], "%s: use Replica.for_update" % path.name

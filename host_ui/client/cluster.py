@@ -66,7 +66,7 @@ class Cluster:
     key_number: int = 0  # counts the changes of the key, modulo 16
     next_key: bytes = b""  # only while the key is being changed (tools.boards.rekey)
     settings: dict = field(default_factory=dict)  # further settings of all boards
-    # Wi-Fi and MQTT broker at home (firmware.home.gateway.Settings)
+    # Wi-Fi and MQTT broker at home (firmware.gateway.gateway.Settings)
     home: dict = field(default_factory=dict)
     boards: list[BoardEntry] = field(default_factory=list)  # that were flashed
     link: str = LINKS[0]  # how the collector reaches the PC

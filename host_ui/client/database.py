@@ -3,7 +3,7 @@
 import json
 import re
 
-from raftnow.firmware.home.entities import typed
+from raftnow.firmware.gateway.entities import typed
 from raftnow.host_ui.client.printing import printable
 from raftnow.raft.database import (
     ADD,

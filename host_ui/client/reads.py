@@ -17,8 +17,8 @@ from raftnow.firmware.admin import (
     PROGRAM,
     WEAR,
 )
+from raftnow.firmware.gateway.gateway import read_status
 from raftnow.firmware.health import counts
-from raftnow.firmware.home.gateway import read_status
 from raftnow.firmware.radio import neighbours
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client.database import contents, database_of

@@ -33,7 +33,7 @@ _SIGNS |= {FORWARD: "change", OUTCOME: "change"}
 
 
 def sign_of(mark: Mark) -> str:
-    """The kind of a frame in the picture, one of host_ui.window.moving_marks.SIGNS."""
+    """The kind of a frame in the picture, one of host_ui.viewer.moving_marks.SIGNS."""
     if mark.type == APPEND:
         return "entry" if mark.loaded else "heartbeat"
     return _SIGNS.get(mark.type, "other")

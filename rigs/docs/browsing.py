@@ -84,7 +84,7 @@ def leader(page: "Page", other_than: int = 0) -> int:
 def take(folder: pathlib.Path) -> None:
     """Save the pictures in `folder`: all lamps are on, and a leader is off. Raises NoBrowser."""
     program = {PROGRAM.stem: PROGRAM.read_bytes()}
-    file = DATA / "pictures" / "cluster.toml"
+    file = DATA / "screenshots" / "cluster.toml"
     with chromium() as browser, Demo(program=program, file=file) as demo:
         with Link.to(demo.cluster) as link, serving(file, free_port()) as address:
             link.set(None, "lamp", 1, 30)

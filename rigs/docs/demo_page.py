@@ -18,14 +18,14 @@ from pathlib import Path
 
 from raftnow.tools.build import ROOT
 
-PAGE = ROOT / "host_ui" / "page"
+PAGE = ROOT / "host_ui" / "web_ui"
 LOCK = Path(__file__).with_name("npm")
 PYODIDE = ("pyodide.mjs", "python_stdlib.zip", "package.json")
 PACKED = ("pyodide.asm.mjs", "pyodide.asm.wasm")  # python.js unpacks them
 NOBLE = ("aes.js", "utils.js", "_polyval.js", "LICENSE")
 COMPILER = ("mpy-cross-v6.js", "mpy-cross-v6.wasm")  # compile.js loads them on first use
 OURS = ("raftnow/__init__.py", "raft", "firmware", "collector", "examples", "host_ui/__init__.py")
-OURS += ("host_ui/client", "host_ui/model", "host_ui/page")
+OURS += ("host_ui/client", "host_ui/model", "host_ui/web_ui")
 OURS += ("tools/__init__.py", "tools/build.py", "tools/sim", "tools/demo")
 PACKAGES = ("platformdirs", "tomlkit")  # of Python, that our modules import
 KINDS = (".py", ".txt", ".json")  # of files that Python reads

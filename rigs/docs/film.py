@@ -6,9 +6,9 @@ import pathlib
 from PIL import Image, ImageDraw, ImageFont, ImageQt
 from PyQt6.QtCore import QTimer
 
-from raftnow.host_ui.window import theme
+from raftnow.host_ui.viewer import theme
 from raftnow.tools.build import ROOT
-from rigs.docs.pictures import pause, wait, window_of
+from rigs.docs.screenshots import pause, wait, window_of
 
 NAME = "lamp.gif"
 PROGRAM = ROOT / "examples" / "lamp.py"

@@ -23,7 +23,7 @@ from rigs.ram.interpreter import OfficialInterpreter, with_firmware
 from rigs.ram.trace import Trace
 
 CODE = pathlib.Path(__file__).with_name("replay.py")
-SERVING = pathlib.Path(__file__).with_name("serving.py")
+SERVING = pathlib.Path(__file__).with_name("active_gateway.py")
 FLASH = ROOT / "tools" / "sim" / "memory_flash.py"  # replay.py imports it
 MEMORY_AT = 0x20000000  # as in replay.py
 NODES = 5

@@ -7,5 +7,5 @@ with its flash in a file. `fakes/` replaces the modules of the chip.
     image.py        makes and changes flash images; installer.py does that inside MicroPython
     nor.py          the flash chip: an image file
     air.py          the radio between the boards, a process of its own (air_process.py, airlink.py)
-    soak/, home.py, assistant.py   long tests with these boards
+    soak/, mqtt.py, home_assistant.py   long tests with these boards
 """

@@ -212,7 +212,7 @@ def mock():
 
 
 class Said:
-    """Stands for tools.boards.talk.Talk: `lines` is what was said; it agrees to `agrees`."""
+    """Stands for tools.boards.reporter.Talk: `lines` is what was said; it agrees to `agrees`."""
 
     def __init__(self, agrees=True):
         self.lines = []

@@ -28,7 +28,7 @@ from raftnow.tools.boards import BoardError, backup, radio, recovery, status
 from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
 from tests.demo_cluster import DemoCluster
-from tests.portable.table import holding
+from tests.portable.network import holding
 from tests.waiting import WAIT_S
 
 VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}

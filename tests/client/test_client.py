@@ -37,7 +37,7 @@ from raftnow.raft.message import (
 from raftnow.raft.names import LAST_PC
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
 from raftnow.raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Codec
-from tests.portable.table import holding, told
+from tests.portable.network import holding, told
 
 NAME = "test"
 KEY = bytes(range(32))

@@ -15,7 +15,7 @@ from raftnow.raft.message import COMMITTED, ORDER, PIECE, POLL, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_store import MemoryFiles
 from raftnow.tools.sim.rng import Rng
-from tests.portable.table import told
+from tests.portable.network import told
 from tests.portable.testbed import KEY, Testbed
 
 SIZE = 20_000

@@ -13,7 +13,7 @@ from raftnow.tools.boards.program import pack
 from tests import app_endings
 from tests.demo.test_programs import EXAMPLES, runs, shown
 from tests.demo.test_world import LEADER_MS
-from tests.portable.table import told
+from tests.portable.network import told
 
 IDLE = "async def main(cluster):\n    print('idle')\n"
 RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"

@@ -14,7 +14,7 @@ from raftnow.raft.message import APPEND, COMMAND, NOOP
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS, Codec
 from raftnow.tools.cli import main as cli
-from tests.portable.table import told
+from tests.portable.network import told
 from tests.random_recording import CLUSTER, KEY, RandomRecording
 
 WALL_MS = 1_700_000_000_000

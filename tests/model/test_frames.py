@@ -9,7 +9,7 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import ACK, APPEND, HELLO, VOTE
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.wire import FIELDS
-from tests.portable.table import told
+from tests.portable.network import told
 from tests.random_recording import CLUSTER, RandomRecording
 
 LINE = {"type": "RequestVote", "node": [4, 255], "term": 7, "rssi": -40, "dropped": None}

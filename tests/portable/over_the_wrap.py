@@ -7,7 +7,7 @@ import time
 
 from raftnow.firmware.clock import Clock
 from raftnow.raft.database import set_command
-from tests.portable.table import LONG_MS, Table
+from tests.portable.network import LONG_MS, Table
 
 _WRITE_MS = 50
 

@@ -1,6 +1,6 @@
 """Run test modules of this folder on either interpreter: `run.py test_wire test_journal ...`.
 
-`run.py --begin MS test_election ...`: tables begin at so many milliseconds instead of 0.
+`run.py --begin MS test_election ...`: networks begin at so many milliseconds instead of 0.
 
 The unix port of MicroPython has neither pytest nor unittest. Prints a line a failure, then
 `N passed, M failed`; exits 1 if anything failed or nothing ran.
@@ -13,9 +13,9 @@ sys.path.insert(0, ".")
 
 names = sys.argv[1:]
 if names[:1] == ["--begin"]:
-    from tests.portable import table
+    from tests.portable import network
 
-    table.begin_ms = int(names[1])
+    network.begin_ms = int(names[1])
     del names[:2]
 passed = 0
 failed = 0

@@ -17,7 +17,7 @@ from raftnow.raft.message import (
     VOTER,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.table import LONG_MS, Table, name, told
+from tests.portable.network import LONG_MS, Table, name, told
 
 ENTRY = (1, COMMAND, set_command(0, 7))
 

@@ -3,7 +3,7 @@ lacks."""
 
 from raftnow.raft.database import set_command
 from raftnow.raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
-from tests.portable.table import LONG_MS, led, raises, told, voters_of
+from tests.portable.network import LONG_MS, led, raises, told, voters_of
 
 
 def constrained():

@@ -9,7 +9,7 @@ from raftnow.raft.message import ANNOUNCE, DISCOVER, LEARNER, NOBODY, ORDER, VOT
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import Codec
-from tests.portable.table import told
+from tests.portable.network import told
 
 
 class ChannelNode:

@@ -5,7 +5,7 @@ import asyncio
 from raftnow.firmware.cluster import Cluster, NoLeader
 from raftnow.raft.message import BUSY, COMMITTED, LEASE, MISMATCH, STALE, UNKNOWN
 from raftnow.raft.proposals import CAPACITY
-from tests.portable.table import holding, raises
+from tests.portable.network import holding, raises
 from tests.portable.testbed import running
 
 CALL_MS = 5  # between two calls of the callbacks

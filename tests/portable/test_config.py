@@ -2,7 +2,7 @@
 
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.raft.message import VOTER
-from tests.portable.table import raises
+from tests.portable.network import raises
 
 NODE = {
     "role": "node",

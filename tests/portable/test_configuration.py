@@ -17,7 +17,7 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.wire import FREE_IN_APPEND
-from tests.portable.table import led, raises, told
+from tests.portable.network import led, raises, told
 
 
 def test_a_configuration_is_what_was_encoded():

@@ -12,7 +12,7 @@ from raftnow.raft.database import (
 )
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_A_NUMBER, OVERFLOW
 from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.table import holding, raises
+from tests.portable.network import holding, raises
 
 LOWEST = -0x80000000
 HIGHEST = 0x7FFFFFFF

@@ -14,7 +14,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.table import LONG_MS, Table, led, name, raises, told, voters_of
+from tests.portable.network import LONG_MS, Table, led, name, raises, told, voters_of
 
 
 def stand(table, me):

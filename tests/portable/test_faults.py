@@ -3,7 +3,7 @@
 from raftnow.firmware.admin import BAD_ORDER, NO_FAULTS
 from raftnow.firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
 from raftnow.raft.message import ACCEPTED, FAULT, LEADER, NO_LEADER, OUTCOME, POLL, STATUS
-from tests.portable.table import raises
+from tests.portable.network import raises
 from tests.portable.testbed import Testbed
 
 

@@ -2,13 +2,13 @@
 
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
-from raftnow.firmware.home.entities import identifier, level, place_of, typed
-from raftnow.firmware.home.gateway import NO_ROUTER, REFUSED, SERVES, Settings, read_status
-from raftnow.firmware.home.mqtt import MqttClient
+from raftnow.firmware.gateway.entities import identifier, level, place_of, typed
+from raftnow.firmware.gateway.gateway import NO_ROUTER, REFUSED, SERVES, Settings, read_status
+from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.raft.database import set_command
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_broker import Broker, Router
-from tests.portable.table import raises
+from tests.portable.network import raises
 from tests.portable.testbed import Testbed
 
 HOME = {"wifi": "Home", "broker": "10.0.0.5", "things": {"lamp": {"component": "switch"}}}

@@ -1,8 +1,8 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
-from raftnow.firmware.home.entities import Home, identifier, level, place_of, typed
-from raftnow.firmware.home.gateway import SERVES
-from raftnow.firmware.home.mqtt import WANTED_MAX
+from raftnow.firmware.gateway.entities import Home, identifier, level, place_of, typed
+from raftnow.firmware.gateway.gateway import SERVES
+from raftnow.firmware.gateway.mqtt import WANTED_MAX
 from raftnow.raft import membership
 from raftnow.raft.database import set_command
 from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST

@@ -9,7 +9,7 @@ from raftnow.raft.snapshot import Snapshot
 from raftnow.raft.wire import COMMAND_MAX
 from raftnow.tools.sim.memory_store import MemoryStore
 from tests.portable.backends import BACKENDS, Memory
-from tests.portable.table import raises
+from tests.portable.network import raises
 
 
 def written(backend):

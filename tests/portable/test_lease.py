@@ -23,7 +23,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.table import LONG_MS, Member, Table, name, told
+from tests.portable.network import LONG_MS, Member, Table, name, told
 
 PROMISE_MS = Settings().promise_ms
 LEASE_MS = Settings().lease_ms

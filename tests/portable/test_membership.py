@@ -25,7 +25,7 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.table import LONG_MS, Table, led, name, raises, told
+from tests.portable.network import LONG_MS, Table, led, name, raises, told
 
 
 def roles(table, me):

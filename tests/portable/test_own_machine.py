@@ -3,7 +3,7 @@
 from examples.lampplan import FORGET, TIMES_MAX, LampPlan, set_command
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL
 from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.table import Table, raises
+from tests.portable.network import Table, raises
 
 
 def lit(*plan):

@@ -10,7 +10,7 @@ from raftnow.firmware.programs.program_files import FREE_IN_PIECE
 from raftnow.firmware.storage.files import Files
 from raftnow.tools.sim.rng import Rng
 from tests.portable.folder import TemporaryFolder
-from tests.portable.table import raises
+from tests.portable.network import raises
 
 FILES = Files()
 _BLOCK = 4096

@@ -18,7 +18,7 @@ from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry, metadata_fence
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.table import LONG_MS, Table, told
+from tests.portable.network import LONG_MS, Table, told
 
 PC = 0xE1
 CLIENT = client_name(PC, 7, 1)

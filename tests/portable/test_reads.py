@@ -12,7 +12,7 @@ from raftnow.raft.message import (
     READ_INDEX,
 )
 from raftnow.raft.reads import CAPACITY, RESEND_MS
-from tests.portable.table import led, told
+from tests.portable.network import led, told
 
 
 def ask(table, me):

@@ -15,7 +15,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.table import Table, led, told
+from tests.portable.network import Table, led, told
 
 
 def written():

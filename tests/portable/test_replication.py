@@ -15,7 +15,7 @@ from raftnow.raft.message import (
     SUCCESS,
 )
 from raftnow.raft.replication import advance_commit, on_append
-from tests.portable.table import LONG_MS, Table, led, name, raises, told
+from tests.portable.network import LONG_MS, Table, led, name, raises, told
 
 
 def values(table, me):

@@ -7,7 +7,7 @@ from raftnow.raft.log import Log
 from raftnow.raft.snapshot import Snapshot
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, PowerCut
 from raftnow.tools.sim.rng import Rng
-from tests.portable.table import raises
+from tests.portable.network import raises
 
 NO_SNAPSHOT = Snapshot(0, 0, b"")
 IMAGE = bytearray(8 * SECTOR)

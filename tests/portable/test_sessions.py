@@ -23,7 +23,7 @@ from raftnow.raft.sessions import (
     metadata_fence,
     shared_entry,
 )
-from tests.portable.table import raises
+from tests.portable.network import raises
 
 ALICE = client_name(0xE1, 7, 1)
 BOB = client_name(0xE2, 7, 1)

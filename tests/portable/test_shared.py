@@ -3,7 +3,7 @@
 from raftnow.raft.core import Busy
 from raftnow.raft.database import set_command
 from raftnow.raft.settings import Settings
-from tests.portable.table import led, raises
+from tests.portable.network import led, raises
 
 FIRST = (6, 77, 0, 5, 2)
 SECOND = (6, 88, 77, 5, 2)

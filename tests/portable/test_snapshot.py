@@ -7,7 +7,7 @@ from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot, image_digest, pack
 from raftnow.raft.wire import FREE_IN_SNAPSHOT, HEADER_SIZE, TAG_SIZE
-from tests.portable.table import Table, holding, led, name, raises, told
+from tests.portable.network import Table, holding, led, name, raises, told
 from tests.portable.testbed import Testbed
 
 EMPTY = b"\0\0\x14\0" + bytes(20)  # no members, no sessions, no places

@@ -24,7 +24,7 @@ from raftnow.raft.message import (
 from raftnow.raft.sessions import client_name
 from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
-from tests.portable.table import told
+from tests.portable.network import told
 
 KEY = b"0" * 16
 PC = 0xE5

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.home import gateway
+from raftnow.firmware.gateway import gateway
 from raftnow.firmware.programs import runner
 from raftnow.tools.sim import campaign
 from rigs import app_runs

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.collector.relay import Collector
+from raftnow.collector.bridge import Collector
 from raftnow.collector.serial import unwrap, wrap
 from raftnow.firmware.admin import ORDER_MOVE
 from raftnow.host_ui.client import bridge

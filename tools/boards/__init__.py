@@ -9,7 +9,7 @@ Boards on USB:
     serial.py       a board that runs MicroPython, through mpremote: files, code, restarts
     provision.py    the files and the config of one board
     measure.py      measures how fast a board is; measure_on_board.py runs there
-    talk.py         shows progress, and asks questions
+    reporter.py     shows progress, and asks questions
 
 Images of MicroPython:
     images.py       gets them: from a file, the cache, or the official release

@@ -35,8 +35,8 @@ _CONSOLE_S = 5  # a board that does not start says the same again and again
 
 
 class Flash:
-    """One run. `path`: the cluster file, made if there is none. `talk`: tools.boards.talk.Talk, or
-    what has its methods.
+    """One run. `path`: the cluster file, made if there is none. `talk`: tools.boards.reporter.Talk,
+    or what has its methods.
 
     `image`: a file, else what fits is found. `role`: of boards that are new to the cluster file.
     `app`: the file with a program for the nodes. Raises BoardError if that one has a mistake.

@@ -10,7 +10,7 @@ from raftnow.firmware.admin import ORDER_MOVE, ORDER_REMOVE
 from raftnow.firmware.admin_names import ORDER_TEXTS
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.printing import say
-from raftnow.tools.boards.talk import Talk
+from raftnow.tools.boards.reporter import Talk
 from raftnow.tools.cli.common import (
     ClusterFile,
     Json,

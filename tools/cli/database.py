@@ -12,7 +12,7 @@ from raftnow.host_ui.client.printing import printable, say
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import backup as backups
 from raftnow.tools.boards import table
-from raftnow.tools.boards.talk import Talk
+from raftnow.tools.boards.reporter import Talk
 from raftnow.tools.cli.common import ClusterFile, Json, Yes, connect, fail, progress
 
 group = typer.Typer()

@@ -89,7 +89,7 @@ class LazyCommands(TyperGroup):
 
 app = typer.Typer(
     cls=LazyCommands,
-    help="Shared state for ESP32 boards that survives failures.",  # .ci/computers looks for it
+    help="Shared state for ESP32 boards that survives failures.",  # .ci/platforms looks for it
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["--help", "-h"]},
 )

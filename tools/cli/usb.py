@@ -54,7 +54,7 @@ def flash(
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import firmware, ports, provision
-    from raftnow.tools.boards.talk import Talk
+    from raftnow.tools.boards.reporter import Talk
 
     if dry_run:
         if app:
@@ -98,7 +98,7 @@ def update(
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
     from raftnow.tools.boards import update as updates
-    from raftnow.tools.boards.talk import Talk
+    from raftnow.tools.boards.reporter import Talk
 
     loaded = Cluster.load(cluster)
     chosen = ports.choose(port, every, cluster)

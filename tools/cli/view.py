@@ -18,7 +18,7 @@ from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
 
 group = typer.Typer()
-QT_PACKAGES = ROOT / "host_ui" / "window" / "debian-packages.txt"
+QT_PACKAGES = ROOT / "host_ui" / "viewer" / "debian-packages.txt"
 SCREEN_S = 10  # a screen must answer within this time
 Recording = Annotated[str, typer.Argument(help="A recording: a file that ends with .raftlog.")]
 Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]
@@ -49,7 +49,7 @@ def demo(
     from raftnow.tools.boards.program import load as check
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
-    from raftnow.tools.demo.home import home_at
+    from raftnow.tools.demo.gateway import home_at
     from raftnow.tools.demo.running_demo import RECORDINGS
 
     make = Demo
@@ -84,12 +84,12 @@ def demo(
 
 
 def import_viewer():
-    """Import host_ui.window.app. None if there is no screen, or if something is missing: then it
+    """Import host_ui.viewer.app. None if there is no screen, or if something is missing: then it
     says what."""
     if not has_screen():
         return None
     try:
-        from raftnow.host_ui.window import app as viewer
+        from raftnow.host_ui.viewer import app as viewer
     except ModuleNotFoundError as error:
         text = "no window, because %s is not installed: %s"
         progress(text % (error.name, how_to_install("viewer")))
@@ -111,7 +111,7 @@ def import_viewer():
 
 
 def _window(instead):
-    """Import host_ui.window.app. If there is no screen, name the command to use `instead`, and
+    """Import host_ui.viewer.app. If there is no screen, name the command to use `instead`, and
     end."""
     window = import_viewer()
     if window is None:

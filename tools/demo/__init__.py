@@ -7,7 +7,7 @@ collector.py       connects the nodes with PCs, and passes on clicks: buttons, p
 programs.py        runs the user's program on each node
 program_output.py  shows what these programs print
 fake_chip.py       the modules and pins that a program finds; fakes/ has `machine` and others
-home.py            Wi-Fi and the MQTT broker of a home
+gateway.py         Wi-Fi and the MQTT broker of a home
 bugs.py            a node with a bug, for lessons
 browser_demo.py    all of this in a browser; browser_aes.py has its AES
 """

@@ -1,5 +1,5 @@
 """MicroPython's module `cryptolib` for a browser, where `cryptography` cannot be installed. Its AES
-is the JavaScript package @noble/ciphers, which host_ui/page/worker.js has loaded."""
+is the JavaScript package @noble/ciphers, which host_ui/web_ui/worker.js has loaded."""
 
 import sys
 

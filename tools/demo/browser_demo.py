@@ -1,7 +1,7 @@
 """The demo in a browser: nodes, collector and viewer in one thread, without sockets.
 
-host_ui/page/worker.js loads AES first (browser_aes.py), and then calls `BrowserDemo.turn` again and
-again.
+host_ui/web_ui/worker.js loads AES first (browser_aes.py), and then calls `BrowserDemo.turn` again
+and again.
 """
 
 import json
@@ -12,7 +12,7 @@ from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.timeline import History, Live
-from raftnow.host_ui.page.page import Page
+from raftnow.host_ui.web_ui.presenter import Page
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.program_output import ProgramOutput

@@ -4,7 +4,7 @@ import json
 import os
 from collections import deque
 
-from raftnow.collector.relay import Collector
+from raftnow.collector.bridge import Collector
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.simulated import ACT, EVERY_MS, State
 from raftnow.raft.auth import cluster_hash

@@ -43,7 +43,7 @@ class LiveNode(SimulatedNode):
     def new_router(self):
         if self.config.home is None:
             return None
-        from raftnow.tools.demo.home import Router
+        from raftnow.tools.demo.gateway import Router
 
         return Router(self)
 

@@ -40,7 +40,7 @@ def _fetched(start, kind):
 
 
 class Talk:
-    """Shows on the page what tools.boards.talk.Talk shows in a terminal."""
+    """Shows on the page what tools.boards.reporter.Talk shows in a terminal."""
 
     last = ""  # the last text
 

@@ -1,7 +1,7 @@
 // The page *Install*: the person chooses a cluster and a port, Python does the rest (browser.py).
 
 import { begin } from "../try/python.js";
-import { make, set } from "../try/ring.js";
+import { make, set } from "../try/topology.js";
 import { compile } from "../try/compile.js";
 
 const ESPRESSIF = 0x303a; // a chip with USB of its own: that goes away while it restarts

@@ -37,7 +37,7 @@ from collections import Counter
 
 from raftnow.firmware import metadata
 from raftnow.host_ui.client.database import contents
-from raftnow.host_ui.model.judge import spell
+from raftnow.host_ui.model.trace_checker import spell
 from raftnow.raft import membership
 from raftnow.raft.message import (
     ACK,

@@ -2,7 +2,7 @@
 
 from struct import pack, unpack_from
 
-from raftnow.firmware.home.mqtt import _length
+from raftnow.firmware.gateway.mqtt import _length
 
 _TAKEN_OVER = 0x8E
 _NOT_FOUND = 201

@@ -6,7 +6,7 @@ core after each of its steps. A committed entry is compared once, and then not a
 
 from collections import Counter
 
-from raftnow.host_ui.model.judge import spell
+from raftnow.host_ui.model.trace_checker import spell
 from raftnow.raft import membership
 from raftnow.raft.core import Raft
 from raftnow.raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER

@@ -3,7 +3,7 @@ them.
 
     scenario = Scenario(path)
     scenario.played() == scenario.text      # what the test asserts
-    scenario.rewrite()                      # what `make rewrite` does
+    scenario.rewrite()                      # what `make regen` does
 
 A wrong line and a broken property both raise ScenarioError, which names file and line. `rewrite`
 then leaves the file as it is.

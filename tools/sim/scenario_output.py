@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from itertools import groupby
 
 from raftnow.host_ui.model import frames
-from raftnow.host_ui.model.judge import spell
+from raftnow.host_ui.model.trace_checker import spell
 from raftnow.raft.message import (
     ACK,
     APPEND,

@@ -1,0 +1,422 @@
+"""One node at a time connects the cluster with the home's MQTT broker ("serves" it), so that Home
+Assistant needs no PC.
+
+The leader names that node in the numbers that all nodes share (raft.sessions). It names another
+one if the node is silent, or cannot serve:
+
+    leader                                 node 3
+    "3 serves", by an entry of the log --> joins the router's network, connects to the broker
+                                       <-- ORDER_SERVES, each second: how that goes
+
+A node that joins a router's network hears no other nodes for some seconds. So the leader does not
+name itself, unless it is alone, and a voter that the majority needs breaks off its search before
+the leader would step down. If the router is on another channel, the cluster moves there.
+
+Each appointment has a new number, and a gateway's writes are fenced by it (raft.sessions): they
+count only while that appointment is the latest one in the log.
+"""
+
+from struct import pack, unpack
+
+from raftnow.firmware import admin
+from raftnow.firmware.config_values import ConfigError, is_decimal, text, whole
+from raftnow.firmware.metadata import GATEWAY, with_field
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.database import check_place
+from raftnow.raft.message import const
+from raftnow.raft.sessions import metadata_fence
+
+# What a node reports, each with another number.
+SERVES = const(0)  # for how many seconds, 48 days at most
+NO_ROUTER = const(1)  # MicroPython's status of the Wi-Fi
+FAR_CHANNEL = const(2)  # the router's channel
+NO_BROKER = const(3)
+REFUSED = const(4)  # by the broker: MQTT's reason code
+FAILED = const(5)  # by an unexpected error
+TRIES = const(6)
+NEEDED = const(7)  # it broke off its search for the router, as the majority needs it
+
+_STATUS = "<BBI"
+_APPOINTMENTS = const(1 << 22)  # then the numbers repeat: an appointment has 30 bits
+_LOOK_MS = const(100)
+_TELL_MS = const(1000)
+_SERVED_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
+_SILENT_MS = const(1000)  # the node was not heard for this time: name another one
+_MUTE_MS = const(4000)  # it is heard, and has not reported for this time: name another one
+_JOIN_MS = const(10_000)  # a node that was just named has this time for its first report
+_BROKER_MS = const(60_000)  # after this time without the broker, another node may reach it
+_CUT_OFF_MS = const(1500)  # after this time without a leader, another node may serve
+_ROUTER_MS = const(5000)
+_MOVE_MS = const(10_000)
+_CONNECT_MS = const(3000)
+_PAUSES = const(5)  # pauses between nodes that try in vain grow 5 times: 0, 1, 3, 7, 15, 31 s
+_AGAIN_MS = const(60_000)  # until a node tries again: by then, the others have tried
+
+
+class Settings:
+    """The settings under `home`. `wifi`, `wifi_password`: of the router; `broker`: its IP address;
+    `port`; `user`, `password`: of the broker; `things`: {place: {option: value}}, with the options
+    of Home Assistant, and `component`; `room`: the cluster's name. Raises ConfigError."""
+
+    def __init__(self, values, room):
+        self.room = room
+        if not isinstance(values, dict):
+            raise ConfigError("home is a table")
+        values = dict(values)
+        self.wifi = text(values, "wifi", 1, 32)
+        self.wifi_password = text(values, "wifi_password", 8, 63, "")
+        self.broker = text(values, "broker", 1, 63)
+        parts = self.broker.split(".")
+        if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
+            what = (
+                "broker is an address in numbers, like 192.168.1.5, not %r: boards look up no names"
+            )
+            raise ConfigError(what % self.broker)
+        self.port = whole(values, "port", 1, 65535, 1883)
+        if self.port == 8883:
+            raise ConfigError("port 8883 encrypts, for which boards lack the memory: use 1883")
+        self.user = text(values, "user", 1, 64, "")
+        self.password = text(values, "password", 1, 64, "")
+        self.things = {}
+        things = values.pop("things", {})
+        for name in things if isinstance(things, dict) else [things]:
+            place = int(name) if isinstance(name, str) and is_decimal(name) else name
+            if name is things or not isinstance(things[name], dict):
+                raise ConfigError("things has a table for each place: [home.things.lamp]")
+            try:
+                check_place(place)
+            except ValueError as error:
+                raise ConfigError("things: %s" % error)
+            component = things[name].get("component", "sensor")  # it becomes part of a topic
+            if not isinstance(component, str) or not component.replace("_", "").isalpha():
+                what = "things: component is a name like switch or binary_sensor, not %r"
+                raise ConfigError(what % (component,))
+            self.things[place] = things[name]
+        for name in values:
+            raise ConfigError("unknown setting %r of home" % name)
+
+
+class Trouble(Exception):
+    """This node cannot serve. The arguments are a kind of report, and its other number."""
+
+
+class Writer:
+    """Proposes the gateway's writes. It outlives the connections to the broker, so that a new
+    connection can wait for the last write of the previous one, and does not overtake it.
+
+    Attributes:
+        appointment: The appointment that writes are fenced by.
+        result: The result code of the last write; None while it is under way.
+    """
+
+    def __init__(self, replica) -> None:
+        self._replica = replica
+        self.appointment = 0
+        self.result: int | None = codes.COMMITTED
+
+    def write(self, command: bytes) -> None:
+        """Propose `command`. Call this only while `result` is not None."""
+        self.result = None
+        self._replica.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
+
+    def _on_result(self, code: int, index: int, term: int) -> None:
+        self.result = code
+
+
+class Gateway:
+    """One node's part in serving the broker. It runs between the steps of the driver.
+
+    Args:
+        replica: A firmware.replica.Replica.
+        channels: A firmware.radio.channels.Channels.
+        neighbours: A firmware.radio.neighbours.Neighbours.
+        settings: A Settings.
+        router: A firmware.gateway.wifi.Router, or a simulated one.
+    """
+
+    def __init__(self, replica, channels, neighbours, settings, router):
+        self._replica = replica
+        self._channels = channels
+        self._neighbours = neighbours
+        self._settings = settings
+        self._router = router
+        self._writer = Writer(replica)
+        self._due_ms = 0
+        # While this node is named.
+        self._task = None  # the generator `_serve`
+        self._again_ms = 0  # when it tries again
+        self._since_ms = None  # when it began to serve
+        self._word = None  # its report to the leader: kind, and the other number << 8
+        self._tell_ms = 0  # when that is sent again
+        self._led_ms = 0  # when there was last a leader
+        # While this node leads.
+        self._named = None  # id of the node that is named; None: we do not lead
+        self._named_ms = 0
+        self._there_ms = 0  # when that node was last heard
+        self._told_ms = 0  # when it last reported
+        self._said = None  # its last report
+        self._last = TRIES  # the last report of any node
+        self._tries = 0  # how many nodes were named in vain
+
+    def turn(self, now_ms):
+        """Do what is due. Call this often; it never waits."""
+        raft = self._replica.raft
+        if self._task is not None:
+            self._go_on(self._task, now_ms)
+        if now_ms < self._due_ms:
+            return
+        self._due_ms = now_ms + _LOOK_MS
+        if raft.leader != codes.NOBODY:
+            self._led_ms = now_ms
+        if raft.role != codes.LEADER:
+            self._named = None
+        elif raft.is_current():
+            self._appoint(raft, now_ms)
+        if self._task is None:
+            if not self.is_named():
+                self._word = None
+                self._again_ms = 0
+            elif now_ms >= self._again_ms:
+                self._task = self._serve()
+        if self._word is not None and now_ms >= self._tell_ms:
+            self._tell(raft, now_ms)
+
+    def _appointment(self) -> int:
+        """The latest appointment that this node has applied; 0: there was none."""
+        return self._replica.raft.sessions.shared[GATEWAY]
+
+    # The leader.
+
+    def _appoint(self, raft, now_ms):
+        """Leader: name a node if none serves."""
+        server = self._appointment() & 0xFF
+        if self._named is None:  # we have just become the leader: believe that it serves
+            self._named, self._said = server, SERVES
+            self._there_ms = self._told_ms = now_ms
+            self._named_ms = now_ms - _JOIN_MS
+            self._tries = 0
+            self._last = TRIES
+        members = raft.configuration.voters + raft.configuration.learners
+        able = sorted([who & 0xFF for who in members if raft.heard_recently(who)])
+        if server in able or server == raft.me:
+            self._there_ms = now_ms
+        if server and self._does_well(now_ms):
+            return
+        if not able and raft.configuration.majority == 1:
+            able = [raft.me]  # there are no others who would miss their leader
+        pause_ms = ((1 << min(self._tries, _PAUSES)) - 1) * 1000
+        if not able or now_ms - self._named_ms < pause_ms:
+            return
+        chosen = ([who for who in able if who > server] + able)[0]
+        if chosen != server:
+            number = ((self._appointment() >> 8) + 1) % _APPOINTMENTS
+            shared = with_field(raft.sessions.shared, GATEWAY, chosen | number << 8)
+            try:
+                self._replica.for_update().share(shared)
+            except Busy:
+                return
+        self._named, self._named_ms, self._said = chosen, now_ms, None
+        self._tries += 1
+        if self._last & 0xFF == SERVES:
+            self._last = TRIES
+
+    def _does_well(self, now_ms):
+        """True if the named node serves, or if another one would not do better."""
+        if self._said is None:
+            return now_ms - self._named_ms < _JOIN_MS
+        if now_ms - self._there_ms >= _SILENT_MS or now_ms - self._told_ms >= _MUTE_MS:
+            return False
+        if self._said & 0xFF in (NO_BROKER, REFUSED):
+            return now_ms - self._named_ms < _BROKER_MS
+        return self._said & 0xFF == SERVES
+
+    def hear(self, who, word):
+        """Leader: node `who` (id) reports `word`."""
+        if who == self._named:
+            self._said = self._last = word
+            self._told_ms = self._replica.now_ms()
+            if word & 0xFF == SERVES:
+                self._tries = 0
+
+    def told(self):
+        """The leader's answer to a POLL for HOME: see `read_status`."""
+        if self._named is None:
+            return b""
+        return pack(_STATUS, self._named, self._channels.home, self._last)
+
+    # The node that is named.
+
+    def is_named(self):
+        """True if this node is to serve, as far as it knows."""
+        raft = self._replica.raft
+        is_led = self._replica.now_ms() - self._led_ms < _CUT_OFF_MS
+        return is_led and self._appointment() & 0xFF == raft.me
+
+    def _tell(self, raft, now_ms):
+        word = self._word
+        if word == SERVES:
+            served_s = (self._replica.now_ms() - self._since_ms) // 1000
+            word = SERVES | min(served_s, _SERVED_MAX_S) << 8
+        self._tell_ms = now_ms + _TELL_MS
+        if raft.role == codes.LEADER:
+            self.hear(raft.me, word)
+        elif raft.leader != codes.NOBODY:
+            order = self._replica.for_update().outbox.add(codes.ORDER, raft.leader, raft.term)
+            order.request = 0
+            order.order = admin.ORDER_SERVES
+            order.member = word
+
+    def _say(self, kind, number=0):
+        word = kind | number << 8
+        if word != self._word:
+            self._word = word
+            self._tell_ms = 0
+            what = "served" if kind == SERVES else "not served: trouble %d, %d" % (kind, number)
+            print("raftnow: the home's broker is", what)
+
+    def _go_on(self, task, now_ms):
+        """Do the next part of the task."""
+        try:
+            next(task)
+            return
+        except StopIteration:
+            self._word = None
+        except Trouble as trouble:
+            self._say(*trouble.args)
+            self._again_ms = now_ms + _AGAIN_MS
+        except Exception as error:  # the broker may send anything, and must not stop the node
+            print("raftnow: the home's broker:", repr(error))
+            self._say(FAILED)
+            self._again_ms = now_ms + _AGAIN_MS
+        self._task = None
+
+    def _serve(self):
+        """Serve while this node is named. A generator that yields while it waits, as are those
+        below."""
+        # A node that was off may believe that it is still named.
+        yield from self._catch_up()
+        if not self.is_named():
+            return
+        try:
+            yield from self._join()
+            while self.is_named():
+                yield from self._catch_up()
+                yield from self._serve_broker()
+        finally:
+            self._since_ms = None
+            self._router.leave(self._channels.home)
+
+    def _catch_up(self):
+        """Apply all that was committed before now."""
+        answers = []
+        while answers != [codes.COMMITTED] and self.is_named():
+            answers.clear()
+            self._replica.read(answers.append)
+            yield  # even if the answer is there: it may be BUSY
+            while not answers:
+                yield
+
+    def _wait(self, is_done, ms):
+        """Wait until `is_done()`, at most `ms`; True if it is done."""
+        end_ms = self._replica.now_ms() + ms
+        while not is_done():
+            if self._replica.now_ms() >= end_ms:
+                return False
+            yield
+        return True
+
+    def _join(self):
+        """Join the router's network, and have the cluster on its channel."""
+        router, channels = self._router, self._channels
+        for _ in range(2):
+            yield from self._search()
+            channel = router.settle()
+            if channel == channels.home:
+                return
+            router.leave(channels.home)
+            channels.call(channel, self._replica.now_ms())
+            yield from self._wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
+        raise Trouble(FAR_CHANNEL, channel)
+
+    def _search(self):
+        """Find the router and join its network. This node is deaf until it has found it."""
+        replica, router = self._replica, self._router
+        raft = replica.raft
+        is_needed = yield from self._majority_needs_us()
+        # If the majority needs us, this read needs our ack: the leader's quorum timer starts anew.
+        yield from self._catch_up()
+        if not self.is_named() or raft.role == codes.LEADER and raft.configuration.majority > 1:
+            raise Trouble(TRIES)
+        began_ms = replica.now_ms()
+        # After that, one heartbeat has to reach us, and our ack the leader.
+        deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
+        router.join()
+        while not router.is_in():
+            now_ms = replica.now_ms()
+            if is_needed and now_ms - max(began_ms, raft.heard_leader_ms) >= deaf_max_ms:
+                raise Trouble(NEEDED)
+            if now_ms - began_ms >= _ROUTER_MS:
+                raise Trouble(NO_ROUTER, router.why_not())
+            yield
+
+    def _majority_needs_us(self):
+        """True unless we overhear a majority of the other voters within an election timeout."""
+        raft = self._replica.raft
+        configuration = raft.configuration
+        if raft.identity not in configuration.voters or configuration.majority == 1:
+            return False
+        self._neighbours.listen()
+        count = self._neighbours.count
+        before = {who & 0xFF: count(who & 0xFF) for who in configuration.voters}
+
+        def others_suffice():
+            return sum([count(node) != before[node] for node in before]) >= configuration.majority
+
+        return not (yield from self._wait(others_suffice, raft.settings.election_max_ms))
+
+    def _serve_broker(self):
+        """Connect to the broker, and stay until the connection ends."""
+        from raftnow.firmware.gateway.entities import Home
+        from raftnow.firmware.gateway.mqtt import Refused
+
+        replica = self._replica
+        stream = None
+        appointment = self._writer.appointment = self._appointment()
+        try:
+            stream = self._router.connect(self._settings.broker, self._settings.port)
+            if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
+                raise OSError("no answer")
+            home = Home(replica, self._neighbours, self._settings, stream, self._writer)
+            # So `home` never sees the result FENCED: the broker keeps that change for the next one.
+            while self._appointment() == appointment and self.is_named() and self._router.is_in():
+                home.turn(replica.now_ms())
+                if home.is_served and self._word != SERVES:
+                    self._since_ms = replica.now_ms()
+                    self._say(SERVES)
+                yield
+        except Refused as error:
+            self._say(REFUSED, error.args[0])
+        except OSError:
+            self._say(NO_BROKER)
+        finally:
+            if stream is not None:
+                stream.close()
+        if not self._router.is_in():
+            raise Trouble(NO_ROUTER, self._router.why_not())
+        if self.is_named():
+            # Another node may be connected already: wait until we hear that it was named.
+            yield from self._wait(lambda: not self.is_named(), _TELL_MS)
+
+
+def read_status(data):
+    """(named node, channel of the cluster, kind of its report, the report's other number) from
+    what `Gateway.told` returns; None if no node is named. Raises ValueError if `data` is
+    damaged."""
+    if not data:
+        return None
+    try:
+        server, channel, word = unpack(_STATUS, data)
+    except Exception:
+        raise ValueError("not about the home's broker: %d bytes" % len(data))
+    return server, channel, word & 0xFF, word >> 8

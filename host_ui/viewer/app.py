@@ -1,0 +1,55 @@
+"""Opens the window for a cluster, a recording or a lesson, and waits until it is closed."""
+
+import os
+import signal
+from collections.abc import Callable
+
+from PyQt6.QtWidgets import QApplication
+
+from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.recording import Recording
+from raftnow.host_ui.model.timeline import Replay
+from raftnow.host_ui.viewer.preferences import Preferences
+from raftnow.host_ui.viewer.qt import application, not_null
+from raftnow.host_ui.viewer.window import Window
+
+STATE_S = 5  # more than simulated nodes need to answer, also on a busy computer
+
+
+def run(cluster: Cluster, title: str = "raftnow", greets: bool = False, **options) -> int:
+    """Open the window for `cluster`. Returns the exit code when the user or a signal has closed it.
+    `greets` and `options`: see Window. Raises LinkError if the collector has no address."""
+    with Link.to(cluster) as link:
+        if greets:  # the tour must know whether the nodes are simulated
+            link.run(lambda: link.client.subscription.state, STATE_S)
+        return _show(link, title, greets=greets, **options)
+
+
+def replay(path: str, **options) -> int:
+    """Open the window for the recording `path`; returns as `run`. Raises RecordingError."""
+    with Recording(path) as recording:
+        return _show(None, os.path.basename(path), replay=Replay(recording), **options)
+
+
+def teach(name: str, perform: Callable) -> int:
+    """Open the window for the lesson `name`; returns as `run`. `perform`: see Window."""
+    return _show(None, name, replay=perform(name), perform=perform, lesson=name)
+
+
+def _show(link: Link | None, title: str, **options) -> int:
+    before = {}
+    try:
+        app = application() if QApplication.instance() else QApplication([title])
+        app.setStyle("Fusion")
+        app.setApplicationName(title)
+        window = Window(link, title, preferences=Preferences.of_user(), **options)
+        for number in (signal.SIGINT, signal.SIGTERM):
+            # Python runs the handler between two ticks of the frame timer.
+            before[number] = signal.signal(number, lambda *_: app.closeAllWindows())
+        not_null(app.styleHints()).colorSchemeChanged.connect(window.follow_system)
+        window.show()
+        return app.exec()
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)

@@ -1,0 +1,38 @@
+"""A strip above the picture, with a text and buttons. Without a text, it is hidden."""
+
+from collections.abc import Callable, Mapping
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QFrame, QHBoxLayout, QLabel, QPushButton, QSizePolicy
+
+from raftnow.host_ui.viewer import theme
+
+
+class Banner(QFrame):
+    """`name`: for its colours in the style sheet. `buttons`: {text: what a click does}."""
+
+    def __init__(self, name: str, buttons: Mapping[str, Callable[[], object]] | None = None):
+        super().__init__()
+        self.setObjectName(name)
+        self.label = QLabel()
+        self.label.setWordWrap(True)
+        self.label.setTextFormat(Qt.TextFormat.RichText)
+        self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+        layout = QHBoxLayout(self)
+        layout.setContentsMargins(theme.MARGIN, 4, theme.GAP, 4)
+        layout.addWidget(self.label, 1)
+        self.buttons: dict[str, QPushButton] = {}
+        for text, do in (buttons or {}).items():
+            button = self.buttons[text] = QPushButton(text)
+            button.clicked.connect(lambda _, do=do: do())
+            layout.addWidget(button)
+        self.hide()
+
+    def say(self, text: str, lines: int = 1) -> None:
+        """Show `text`, in HTML; "" hides the strip. It is at least so many `lines` high, so that
+        the picture below does not move when the text changes."""
+        self.label.setMinimumHeight(lines * self.fontMetrics().lineSpacing())
+        if text != self.label.text():
+            self.label.setText(text)
+        if self.isHidden() == bool(text):
+            self.setVisible(bool(text))

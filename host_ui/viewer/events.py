@@ -1,0 +1,231 @@
+"""The lists of events and of frames, each with a filter."""
+
+import time
+from collections.abc import Callable, Sequence
+from html import escape
+
+from PyQt6.QtCore import QAbstractListModel, QModelIndex, Qt, pyqtSignal
+from PyQt6.QtGui import QBrush, QColor
+from PyQt6.QtWidgets import (
+    QLabel,
+    QLineEdit,
+    QListView,
+    QSplitter,
+    QTextEdit,
+    QVBoxLayout,
+    QWidget,
+)
+
+from raftnow.host_ui.model import frames
+from raftnow.host_ui.model.events import (
+    ALARM,
+    BACK,
+    COMMIT,
+    ELECTION,
+    FAILURE,
+    NOTE,
+    REBOOT,
+    ROLE,
+    SILENT,
+    Event,
+)
+from raftnow.host_ui.model.filter import Filter, FilterError
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.timeline import History
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.theme import look
+
+LOOK_S = 0.005  # how long one refresh may search for frames
+AT_ONCE_S = 0.2  # the same for a click: meanwhile, the window stands still
+NEWS_MS = 1500  # how long an important event stays in the status bar
+NO_PARENT = QModelIndex()
+# {kind of event: (sign, colour)}, the most important kind last.
+KINDS = {
+    BACK: ("●", "good"),
+    COMMIT: ("✓", "text"),
+    NOTE: ("✎", "text"),
+    REBOOT: ("↻", "warn"),
+    ELECTION: ("▲", "warn"),
+    SILENT: ("✕", "bad"),
+    FAILURE: ("!", "bad"),
+    ROLE: ("♛", "text"),
+    ALARM: ("⚠", "bad"),
+}
+
+
+def clock_time(wall_ms: float) -> str:
+    """A Unix time in ms as the time of day."""
+    seconds, ms = divmod(int(wall_ms), 1000)
+    return time.strftime("%H:%M:%S", time.localtime(seconds)) + f".{ms:03}"
+
+
+def news(model: Model, now_ms: float) -> Event | None:
+    """The event for the status bar: the last one, or a more important one of a moment ago."""
+    recent = [event for event in model.events if now_ms - event.at_ms < NEWS_MS]
+    recent = recent or list(model.events)[-1:]
+    weights = list(KINDS)
+    return max(reversed(recent), key=lambda event: weights.index(event.kind), default=None)
+
+
+class _Rows(QAbstractListModel):
+    """A line of text for each item in `rows`."""
+
+    def __init__(self, text: Callable, colour: Callable):
+        super().__init__()
+        self._text = text
+        self._colour = colour
+        self.rows = []
+
+    def rowCount(self, parent=NO_PARENT) -> int:
+        return 0 if parent.isValid() else len(self.rows)
+
+    def data(self, index, role=Qt.ItemDataRole.DisplayRole):
+        row = self.rows[index.row()]
+        if role == Qt.ItemDataRole.DisplayRole:
+            return self._text(row)
+        if role == Qt.ItemDataRole.ToolTipRole:
+            return theme.plain(self._text(row))
+        if role == Qt.ItemDataRole.ForegroundRole:
+            return QBrush(QColor(getattr(look, self._colour(row))))
+        return None
+
+
+class FilteredList(QWidget):
+    """A list with a filter above it, the newest row first. The signal `chosen(row)` is sent when
+    the user clicks a row, or presses Enter. `text(row)` and `colour(row)`: how a row looks."""
+
+    chosen = pyqtSignal(object)
+
+    def __init__(self, name: str, example: str, names: Sequence[str], text, colour):
+        super().__init__()
+        self._names = names
+        self.filter = Filter("", names)
+        self.line = QLineEdit()
+        self.line.setPlaceholderText(f"Filter, for example: {example}")
+        self.line.setToolTip("You can filter by: " + ", ".join(names))
+        self.line.setClearButtonEnabled(True)
+        self.line.setAccessibleName(f"Filter of the {name}")
+        self.line.textChanged.connect(self._take)
+        self.wrong = QLabel()
+        self.wrong.setWordWrap(True)
+        self.wrong.hide()
+        self.model = _Rows(text, colour)
+        self.view = QListView()
+        self.view.setModel(self.model)
+        self.view.setUniformItemSizes(True)
+        self.view.setAccessibleName(name)
+        for signal in (self.view.clicked, self.view.activated):
+            signal.connect(lambda index: self.chosen.emit(self.model.rows[index.row()]))
+        layout = QVBoxLayout(self)
+        layout.setContentsMargins(theme.GAP, 0, theme.GAP, theme.GAP)
+        for one in (self.line, self.wrong, self.view):
+            layout.addWidget(one)
+
+    def _take(self, text: str) -> None:
+        wrong = ""
+        try:
+            self.filter = Filter(text, self._names)
+        except FilterError as error:
+            wrong = str(error)
+        self.wrong.setText(theme.plain(wrong))
+        self.wrong.setVisible(bool(wrong))
+
+    def show_rows(self, rows: list) -> None:
+        """Show `rows`. The chosen row and the scroll position stay."""
+        model, view, before = self.model, self.view, self.model.rows
+        if rows == before:
+            return
+        bar, row = not_null(view.verticalScrollBar()), view.currentIndex().row()
+        above = bar.value()
+        top = before[above] if 0 < above < len(before) else None
+        current = before[row] if 0 <= row < len(before) else None
+        model.beginResetModel()
+        model.rows = rows
+        model.endResetModel()
+        if current in rows:
+            view.setCurrentIndex(model.index(rows.index(current)))
+        bar.setValue(rows.index(top) if top in rows else 0)
+
+
+class Events(FilteredList):
+    """The events. `wall_ms` plus a time of the model is Unix time."""
+
+    def __init__(self, wall_ms: float):
+        def text(event: Event) -> str:
+            return f"{clock_time(event.at_ms + wall_ms)}  {KINDS[event.kind][0]}  {event.text}"
+
+        names = ("type", "node")
+        colour = lambda event: KINDS[event.kind][1]  # noqa: E731
+        super().__init__("events", "type:election node:4", names, text, colour)
+
+    def refresh(self, model: Model) -> None:
+        """Show the events of `model`."""
+
+        def wanted(event):
+            return self.filter.matches(event.text, {"type": event.kind, "node": event.node}.get)
+
+        self.show_rows([event for event in reversed(model.events) if wanted(event)])
+
+
+class Frames(QSplitter):
+    """The frames of `history` up to the shown moment, and the fields of the chosen one."""
+
+    def __init__(self, history: History):
+        super().__init__()
+        self._history = history
+        wall_ms = history.wall_ms
+
+        def text(record) -> str:
+            return f"{clock_time(record[1].at_ms + wall_ms)}  {frames.line(record[1])}"
+
+        def colour(record) -> str:
+            return "bad" if record[1].reason else "dim" if record[1].ours else "text"
+
+        example = "type:vote node:4 term>3"
+        self.list = FilteredList("frames", example, frames.NAMES, text, colour)
+        self.list.chosen.connect(self._show_fields)
+        not_null(self.list.view.selectionModel()).currentChanged.connect(self._moved)
+        self._search = frames.Search(history, self.list.filter)
+        self._searched = self.list.filter
+        self.fields = QTextEdit()
+        self.fields.setReadOnly(True)
+        self.fields.setAccessibleName("fields of the frame")
+        self.heard = None  # the frame whose fields are shown
+        self.addWidget(self.list)
+        self.addWidget(self.fields)
+        self.setSizes([500, 400])
+
+    def refresh(self, number: int) -> None:
+        """Show the frames up to item `number`. A long search goes on in the next call."""
+        self._find(number, LOOK_S)
+
+    def _find(self, number: int, seconds: float) -> None:
+        if self._searched is not self.list.filter:
+            self._searched = self.list.filter
+            self._search = frames.Search(self._history, self._searched)
+        until = time.perf_counter() + seconds
+        self._search.go(number, lambda: time.perf_counter() < until)
+        self.list.show_rows(list(self._search.found))
+
+    def show_only(self, text: str, number: int) -> None:
+        """Filter by `text` the frames up to item `number`, and show the fields of the oldest one
+        that is found at once."""
+        self.list.line.setText(text)
+        self._find(number, AT_ONCE_S)
+        if self.list.model.rows:
+            last = self.list.model.index(len(self.list.model.rows) - 1)
+            self.list.view.setCurrentIndex(last)
+
+    def _moved(self, index: QModelIndex, _before: QModelIndex) -> None:
+        if index.isValid():
+            self._show_fields(self.list.model.rows[index.row()])
+
+    def _show_fields(self, record) -> None:
+        self.heard = record[1]
+        rows = "".join(
+            f"<tr><td align='right'>{name}</td><td><b>{escape(value)}</b></td>"
+            f"<td>{escape(meaning)}</td></tr>"
+            for name, value, meaning in frames.explained(self.heard)
+        )
+        self.fields.setHtml(f"<table cellpadding='3'>{rows}</table>")

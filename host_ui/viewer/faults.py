@@ -1,0 +1,173 @@
+"""Faults that the user causes: the actions of the menu Node, and a strip with active faults."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from html import escape
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtGui import QAction
+from PyQt6.QtWidgets import (
+    QDialog,
+    QDialogButtonBox,
+    QLabel,
+    QLineEdit,
+    QMessageBox,
+    QTreeWidget,
+    QTreeWidgetItem,
+    QVBoxLayout,
+    QWidget,
+)
+
+from raftnow.host_ui.client.faults import (
+    KINDS,
+    LASTING,
+    LASTS_S,
+    POWER,
+    Fault,
+    FaultError,
+    examples,
+    parse,
+)
+from raftnow.host_ui.model.active_faults import active_faults
+from raftnow.host_ui.model.node_actions import NodeActions
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.banner import Banner
+from raftnow.host_ui.viewer.qt import not_null
+
+HELP = "Choose a fault. You can change it below, for example: mute 3 30% for 10 s"
+
+
+class Faults(Banner):
+    """`window`: a host_ui.viewer.window.Window. `simulated`: a
+    host_ui.client.simulated.SimulationControl; false if the nodes are real."""
+
+    def __init__(self, window, simulated=None):
+        super().__init__("fault", {"End all faults": self.heal})
+        self._window = window
+        self._simulated = simulated
+        self._may = False  # True: the user has agreed to faults on real boards
+        self._actions = window.link and NodeActions(window.history, window.link.client, simulated)
+
+    def tick(self, now_ms: int) -> None:
+        """Show the active faults."""
+        if self._actions:
+            self._actions.tick(now_ms)
+        texts = []
+        for fault, at_ms in active_faults(self._window.history.model, now_ms).items():
+            if fault.kind in LASTING:
+                left_s = (at_ms + fault.lasts_ms - now_ms + 999) // 1000
+                texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
+        if not texts and self._window.picture.groups:
+            texts = ["Some nodes do not hear each other."]
+        self.say(escape(" · ".join(texts)))
+
+    def entitle(self, actions: dict[str, QAction]) -> None:
+        """Update the texts of the menu Node for the chosen node."""
+        for name, (label, _) in self._offers().items():
+            actions[name].setText(label)
+
+    def _offers(self) -> dict[str, tuple[str, str]]:
+        if not self._actions:
+            return {}
+        node = self._window.history.model.nodes.get(self.node)
+        is_gone = node is not None and self._window.picture.is_gone(node)
+        return self._actions.offers(self.node or 0, is_gone, self._window.now_ms())
+
+    @property
+    def node(self) -> int | None:
+        """The node for the actions: the chosen one, or else the leader."""
+        return self._window.picture.selected or self._window.history.model.leader()
+
+    def offered(self, name: str) -> None:
+        """Do the action `name`, one of NodeActions.offers, to `node`."""
+        if self.node is None:
+            self._window.complain("Choose a node first: click it, or press its number.")
+        elif self._actions:
+            self.order(self._offers()[name][1])
+
+    def order(self, words: str) -> None:
+        """Cause the fault in `words`, written as on the command line."""
+        try:
+            self._do(parse(words))
+        except FaultError as error:
+            self._window.complain(str(error))
+
+    def _do(self, fault: Fault) -> None:
+        """Begin `fault`. On real boards, ask the user first. Raises FaultError."""
+        if self._actions is None or not self._window.player.live:
+            return
+        if not (self._may or self._simulated):
+            question = (
+                "This causes a fault on real boards. It ends by itself after some time. Continue?"
+            )
+            answer = QMessageBox.question(self._window, "Faults", question)
+            self._may = answer == QMessageBox.StandardButton.Yes
+            if not (self._may or self._simulated):
+                return
+        self._actions.do(fault, self._window.now_ms())
+        self._window.link.flush()
+        self.tick(self._window.now_ms())
+
+    def ask(self) -> None:
+        """Open the list of all faults."""
+        nodes = self._window.history.model.node_ids()
+        node = self.node or min(nodes, default=1)
+        faults = examples(node, [other for other in nodes if other != node])
+        can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
+        FaultDialog(self._window, can, self._do).open()
+
+    # For the tour.
+
+    def part(self, groups: list[list[int]]) -> None:
+        """From now on, each node hears only the nodes of its own group."""
+        self._actions.part(groups, self._window.now_ms())
+
+    def heal(self) -> None:
+        """End all faults."""
+        self._do(Fault("heal"))
+
+
+class FaultDialog(QDialog):
+    """A list of `faults` with their explanations. `do(fault)` is called with the chosen one."""
+
+    def __init__(self, parent: QWidget, faults: Sequence[Fault], do: Callable[[Fault], object]):
+        super().__init__(parent)
+        self._do = do
+        self.setWindowTitle("Cause a fault")
+        self.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
+        self.list = QTreeWidget()
+        self.list.setColumnCount(2)
+        self.list.setHeaderHidden(True)
+        self.list.setRootIsDecorated(False)
+        self.list.setAccessibleName("faults")
+        self.list.addTopLevelItems(
+            [QTreeWidgetItem([str(fault), KINDS[fault.kind][0]]) for fault in faults]
+        )
+        self.line = QLineEdit()
+        self.line.setAccessibleName("fault")
+        self.wrong = QLabel()
+        self.wrong.setWordWrap(True)
+        self.list.currentItemChanged.connect(lambda item: self.line.setText(item.text(0)))
+        self.list.itemDoubleClicked.connect(self.accept)
+        self.list.setCurrentItem(self.list.topLevelItem(0))
+        buttons = QDialogButtonBox()
+        accept = buttons.addButton("Do it", QDialogButtonBox.ButtonRole.AcceptRole)
+        not_null(accept).setObjectName("main")
+        buttons.addButton(QDialogButtonBox.StandardButton.Cancel)
+        buttons.accepted.connect(self.accept)
+        buttons.rejected.connect(self.reject)
+        layout = QVBoxLayout(self)
+        for one in (QLabel(HELP), self.list, self.line, self.wrong, buttons):
+            layout.addWidget(one)
+        self.list.resizeColumnToContents(0)
+        self.resize(560, 440)
+
+    def accept(self) -> None:
+        """Cause the fault. An error is shown in the dialog, which stays open."""
+        try:
+            self._do(parse(self.line.text()))
+        except FaultError as error:
+            self.wrong.setText(theme.plain(str(error)))
+            self.line.setFocus()
+        else:
+            super().accept()

@@ -1,0 +1,200 @@
+"""The form below the database: it changes a place, and shows the steps of that change."""
+
+from collections.abc import Callable
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import (
+    QComboBox,
+    QGridLayout,
+    QLabel,
+    QLineEdit,
+    QPushButton,
+    QSizePolicy,
+    QVBoxLayout,
+    QWidget,
+)
+
+from raftnow.host_ui.client import requests
+from raftnow.host_ui.client.database import Place, read_place, read_values, whole_number
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.progress import steps
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.theme import look
+
+SIGNS = {requests.DONE: "✓", requests.REFUSED: "✕", requests.UNSURE: "?"}
+COLOURS = {requests.DONE: "good", requests.REFUSED: "bad", requests.UNSURE: "warn"}
+SET, ADD, CAS, DELETE = "set", "add", "set if", "delete"
+# {kind of change: explanation}
+WHAT = {
+    SET: "Set the place to this value.",
+    ADD: "Add this number to the number in the place. -1 makes it smaller.",
+    CAS: "Set the place only if it has the value that you expect (compare-and-set).",
+    DELETE: "Delete the place and its value.",
+}
+
+
+class Form(QWidget):
+    """Changes the database through `link`, and shows the steps from `model`."""
+
+    def __init__(self, link: Link, model: Model):
+        super().__init__()
+        self._link = link
+        self._model = model
+        self.command = None  # the last change
+        self._shown = None
+        self.what = QComboBox()
+        self.what.addItems(WHAT)
+        self.what.setAccessibleName("change")
+        self.what.currentTextChanged.connect(self._choose)
+        self.place = self._field("place", "lamp", "A number, or a name of at most 32 letters.")
+        tip = "If the place has another value, nothing changes. For an empty place, type: nothing"
+        self.expected = self._field("if it is", "34", tip)
+        tip = "A whole number, or a text of at most 128 letters. A number stays a number."
+        self.value = self._field("value", "34", tip)
+        tip = "The node that gets the change and sends it to the leader. Empty: any node."
+        self.node = self._field("node", "any", tip)
+        self.button = QPushButton("Change")
+        self.button.setObjectName("main")
+        self.button.setAutoDefault(True)
+        self.button.clicked.connect(self.submit)
+        self.again = QPushButton("Try again")
+        self.again.setToolTip("Ask another node. The change is still made only once.")
+        self.again.clicked.connect(lambda: self._do(self._ask_again))
+        self.outcome = QLabel("Any node accepts a change. The leader sends it to all nodes.")
+        self.outcome.setWordWrap(True)
+        self.outcome.setAlignment(Qt.AlignmentFlag.AlignTop)
+        self.outcome.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+        self._lay_out()
+        self._choose(SET)
+
+    def _field(self, name: str, example: str, tip: str) -> QLineEdit:
+        field = QLineEdit()
+        field.setPlaceholderText(example)
+        field.setAccessibleName(name)
+        field.setToolTip(tip)
+        field.returnPressed.connect(self.submit)
+        field.textEdited.connect(lambda: self._mark(None))
+        return field
+
+    def _lay_out(self) -> None:
+        grid = QGridLayout()
+        grid.setHorizontalSpacing(theme.GAP)
+        grid.setVerticalSpacing(2)
+        self._labels = {}
+        fields = (self.what, self.place, self.expected, self.value, self.node)
+        for column, field in enumerate(fields):
+            label = self._labels[field] = QLabel(field.accessibleName())
+            label.setObjectName("dim")
+            label.setBuddy(field)
+            grid.addWidget(label, 0, column)
+            grid.addWidget(field, 1, column)
+        grid.addWidget(self.button, 1, len(fields))
+        grid.addWidget(self.again, 2, len(fields))
+        grid.addWidget(self.outcome, 2, 0, 1, len(fields))
+        layout = QVBoxLayout(self)
+        layout.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
+        layout.addLayout(grid)
+        self.again.hide()
+
+    def _choose(self, what: str) -> None:
+        """Show the fields that a change of the kind `what` needs."""
+        self.what.setToolTip(WHAT[what])
+        for field, is_shown in ((self.expected, what == CAS), (self.value, what != DELETE)):
+            field.setVisible(is_shown)
+            self._labels[field].setVisible(is_shown)
+
+    def fill(self, place: Place) -> None:
+        """The user has clicked `place`: fill it in, and go to the value."""
+        self.place.setText(str(place))
+        self.value.setFocus()
+        self.value.selectAll()
+
+    def submit(self) -> None:
+        """Send the change. If a field is wrong, mark it and say why."""
+        self._do(self._submit)
+
+    def _do(self, do: Callable[[], None]) -> None:
+        self._mark(None)
+        try:
+            do()
+        except ValueError as error:
+            self.command = None
+            text = str(error)
+            fields = {"node": self.node, "place": self.place, "expected": self.expected}
+            named = [f for name, f in fields.items() if text.removeprefix("a ").startswith(name)]
+            self._mark(named[0] if named else self.value)
+            self._say("✕  " + text, "bad")
+        self.refresh()
+
+    def _submit(self) -> None:
+        what = self.what.currentText()
+        node = self._node()
+        place = read_place(_given(self.place, "place"))
+        newest = self._model.reference()
+        present = newest and newest[1].get(place)
+        texts = [_given(self.expected, "expected value")] if what == CAS else []
+        texts += [_given(self.value, "value")] if what != DELETE else []
+        what = "cas" if what == CAS else what
+        values = read_values(what, present, *texts)
+        self.command = self._link.client.ask(what, node, place, values, self._link.now_ms())
+        self._link.flush()
+
+    def _node(self) -> int | None:
+        """The node in the form; None: any node."""
+        text = self.node.text().strip()
+        if not text:
+            return None
+        node = whole_number(text, "node")
+        requests.check_node(node)
+        if node not in self._model.nodes:
+            there = ", ".join(map(str, self._model.node_ids()))
+            raise ValueError(f"node {node} has not been heard" + (there and f", only {there}"))
+        return node
+
+    def _ask_again(self) -> None:
+        """Ask any node. The change keeps its number, so it is applied only once."""
+        assert self.command is not None  # else the button is hidden
+        self._link.client.retry(self.command, None, self._link.now_ms())
+        self._link.flush()
+
+    def refresh(self) -> None:
+        """Show the state of the last change."""
+        letters = self.fontMetrics()  # the user may have changed their size
+        for field in (self.place, self.expected, self.value, self.node):
+            field.setMinimumWidth(letters.horizontalAdvance("leader") + 24)
+        self.outcome.setMinimumHeight(3 * letters.height())
+        command = self.command
+        self.again.setVisible(command is not None and command.state == requests.UNSURE)
+        if command is None:
+            return
+        text = f"{SIGNS.get(command.state, '→')}  {command.words}: {command.text}"
+        if command.state != requests.REFUSED:
+            reached = steps(command, self._model)
+            text += "\n" + "   ".join(f"{'●' if done else '○'} {step}" for step, done in reached)
+        self._say(text, COLOURS.get(command.state, "text"))
+
+    def _mark(self, wrong: QLineEdit | None) -> None:
+        for field in (self.node, self.place, self.expected, self.value):
+            field.setProperty("wrong", field is wrong)
+            style = not_null(field.style())
+            style.unpolish(field)
+            style.polish(field)
+        if wrong is not None:
+            wrong.setFocus()
+            wrong.selectAll()
+
+    def _say(self, text: str, colour: str) -> None:
+        shown = text, getattr(look, colour)
+        if shown != self._shown:
+            self._shown = shown
+            self.outcome.setText(theme.plain(text))
+            self.outcome.setStyleSheet(f"color: {shown[1]};")
+
+
+def _given(field: QLineEdit, name: str) -> str:
+    text = field.text().strip()
+    if not text:
+        raise ValueError(f"{name} is missing")
+    return text

@@ -1,0 +1,63 @@
+"""Shows an alarm if a promise of Raft is broken, with the two frames that contradict each other."""
+
+from collections.abc import Callable
+from html import escape
+
+from PyQt6.QtWidgets import QPushButton
+
+from raftnow.host_ui.model.alarms import PROPERTIES, Alarm
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.viewer.banner import Banner
+from raftnow.host_ui.viewer.events import clock_time
+
+
+class Promises(Banner):
+    """Alarms of the model of `player`. `go(ms)` shows a moment. `summary`: a button for the
+    window."""
+
+    def __init__(self, player: Player, go: Callable[[float], None], explain: Callable[[], None]):
+        super().__init__("alarm", {"Show the moment": self._go, "Close": self._close})
+        self._player = player
+        self._go_to = go
+        self._seen = 0  # how many alarms the user has closed
+        self._alarm = None  # the one that is shown
+        self.summary = QPushButton()
+        self.summary.setToolTip("Show all promises of Raft (F3)")
+        self.summary.clicked.connect(explain)
+
+    def refresh(self) -> None:
+        """Update the alarm and the button for the shown moment."""
+        judge = self._player.model.judge
+        text = f"✘ broken: {', '.join(judge.broken)}" if judge.broken else "✔ Raft's promises hold"
+        self.summary.setText(text)
+        new = min(judge.alarm_count - self._seen, len(judge.alarms))
+        # The first alarm is usually the cause of the others.
+        self._alarm = judge.alarms[-new] if new > 0 else None
+        self.say(self._text(self._alarm) if self._alarm else "")
+
+    def _text(self, alarm: Alarm) -> str:
+        wall_ms = self._player.history.wall_ms
+        lines = [f"<b>✘ {alarm.property} is broken:</b> {escape(alarm.text)}"]
+        lines += [
+            f"{clock_time(claim.source.at_ms + wall_ms)} &nbsp; <b>node {claim.node}</b>"
+            f" {escape(claim.text)} &nbsp; ({escape(claim.frame)})"
+            for claim in (alarm.one, alarm.other)
+        ]
+        return "<br>".join(lines)
+
+    def _go(self) -> None:
+        assert self._alarm is not None  # else the banner is hidden
+        self._go_to(self._alarm.at_ms)
+
+    def _close(self) -> None:
+        self._seen += 1
+        self.refresh()
+
+    def table(self) -> str:
+        """An HTML table of all promises, and whether they hold."""
+        judge, rows = self._player.model.judge, ""
+        for name, promise in PROPERTIES.items():
+            sign, text = "✘" if name in judge.broken else "✔", judge.broken.get(name, promise)
+            rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
+        heard = f"This PC has checked {judge.frames} frames, and missed {judge.missed}."
+        return f"<table cellpadding='2'>{rows}</table><p>{heard}</p>"

@@ -1,0 +1,47 @@
+"""The strip of a lesson: its question, and then the answer."""
+
+from collections.abc import Callable
+from html import escape
+
+from raftnow.host_ui.model.lessons import LESSONS, Lesson
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.viewer.banner import Banner
+from raftnow.host_ui.viewer.qt import not_null
+
+
+class LessonBanner(Banner):
+    """For the lesson `name`, which `player` shows. `teach(name)` opens another lesson."""
+
+    def __init__(self, name: str, player: Player, teach: Callable[[str], None]):
+        super().__init__(
+            "tour",
+            {
+                "&Yes": lambda: self.lesson.guess("Yes"),
+                "&No": lambda: self.lesson.guess("No"),
+                "Ne&xt lesson": lambda: self._open_next(teach),
+            },
+        )
+        self.lesson = Lesson(name, player)
+
+    def _open_next(self, teach: Callable[[str], None]) -> None:
+        assert self.lesson.following is not None  # else the button is hidden
+        teach(self.lesson.following)
+        not_null(self.window()).close()
+
+    @property
+    def title(self) -> str:
+        return self.lesson.title
+
+    def refresh(self, _now_ms: int) -> None:
+        """Show the text and the buttons of this moment."""
+        lesson = self.lesson
+        yes, no, following = self.buttons.values()
+        for one in (yes, no):
+            one.setVisible(lesson.asks)
+        following.setVisible(not lesson.asks and lesson.following is not None)
+        place = f" &nbsp;({lesson.number} of {len(LESSONS)})" if lesson.number else ""
+        answer, rest = (escape(text, quote=False) for text in lesson.text)
+        answer = f"<b>{answer}</b>" if answer else ""
+        self.say(f"<b>{escape(lesson.title, quote=False)}</b>{place}<br>{answer}{rest}", 3)
+        if lesson.hold():
+            yes.setFocus()  # to answer by keyboard

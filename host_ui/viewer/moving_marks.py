@@ -1,0 +1,111 @@
+"""The marks that move over the picture. Each one is a frame that was heard, in slow motion.
+
+The mark of a frame to all nodes goes to each of them and fades on its way, as nobody knows which
+nodes received it.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+
+from PyQt6.QtCore import QPointF, QRectF
+from PyQt6.QtGui import QColor, QPainter, QPen, QPolygonF
+
+from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.viewer import theme
+from raftnow.raft.message import ACK, APPEND, FIRST_PC
+
+MOVING_MS = 450  # a frame is on the air for about a millisecond
+MARKS_MAX = 600  # the newest, if there are too many
+STANDS_AT = 0.5  # of the way, if marks do not move
+REACH = 4.5  # px from a mark's middle to its edge
+FADING = 0.25  # the part of the way on which a mark fades
+
+# {kind of frame (host_ui.model.scene.sign_of): (shape, colour)}
+SIGNS = {
+    "heartbeat": ("dot", theme.SKY),
+    "entry": ("square", theme.BLUE),
+    "ack": ("ring", theme.GREEN),
+    "vote request": ("triangle", theme.ORANGE),
+    "vote": ("diamond", theme.YELLOW),
+    "change": ("arrow", theme.VERMILION),
+    "other": ("cross", theme.PURPLE),
+}
+CORNERS = {
+    "triangle": ((0, -1.3), (1.2, 0.9), (-1.2, 0.9)),
+    "arrow": ((0, 1.3), (1.2, -0.9), (-1.2, -0.9)),
+    "diamond": ((0, -1.3), (1.3, 0), (0, 1.3), (-1.3, 0)),
+    "square": ((-1, -1), (1, -1), (1, 1), (-1, 1)),
+}
+
+
+def polygon(shape: str, at: QPointF, reach: float) -> QPolygonF:
+    """The polygon `shape`, one of CORNERS, with its middle at `at`."""
+    return QPolygonF([at + QPointF(x * reach, y * reach) for x, y in CORNERS[shape]])
+
+
+def paint_sign(painter: QPainter, name: str, at: QPointF, line: str) -> None:
+    """Paint the mark `name`, one of SIGNS, with an outline of the colour `line`."""
+    shape, colour = SIGNS[name]
+    painter.setPen(QPen(QColor(line), 1))
+    painter.setBrush(QColor(colour))
+    if shape == "dot":
+        painter.drawEllipse(at, REACH - 1, REACH - 1)
+    elif shape in CORNERS:
+        painter.drawPolygon(polygon(shape, at, REACH))
+    else:
+        painter.setPen(QPen(QColor(colour), 2))
+        painter.setBrush(QColor(0, 0, 0, 0))
+        if shape == "ring":
+            painter.drawEllipse(at, REACH - 1, REACH - 1)
+        else:
+            painter.drawLine(at - QPointF(REACH, 0), at + QPointF(REACH, 0))
+            painter.drawLine(at - QPointF(0, REACH), at + QPointF(0, REACH))
+
+
+class MovingMarks:
+    """The marks that are moving now."""
+
+    def __init__(self) -> None:
+        self._marks = deque(maxlen=MARKS_MAX)  # (Mark, receiver), the oldest first
+        self.motion = True  # False: marks stand still
+        self.beats = True  # False: hide heartbeats and their acks
+
+    def clear(self) -> None:
+        """Forget all marks."""
+        self._marks.clear()
+
+    def start(self, marks: Iterable[Mark], hearers: Callable[[int], Iterable[int]]) -> None:
+        """Start `marks`. A frame to all nodes goes to `hearers(sender)`."""
+        for mark in marks:
+            if self.beats or mark.loaded or mark.type not in (APPEND, ACK):
+                targets = hearers(mark.src) if mark.dst is None else (mark.dst,)
+                self._marks.extend((mark, node) for node in targets if node != mark.src)
+
+    def at(
+        self, now_ms: float, points: dict[int, QPointF], pc: QPointF, edge: float
+    ) -> Iterator[tuple[Mark, QPointF, float]]:
+        """Yield (mark, place, opacity from 0 to 1) of each mark. `points`: the middle of each
+        node; marks start and end `edge` px away from it."""
+        while self._marks and now_ms - self._marks[0][0].at_ms >= MOVING_MS:
+            self._marks.popleft()
+        for mark, target in self._marks:
+            one = pc if mark.src >= FIRST_PC else points.get(mark.src)
+            other = pc if target >= FIRST_PC else points.get(target)
+            done = (now_ms - mark.at_ms) / MOVING_MS
+            if one is None or other is None or not 0 <= done < 1:
+                continue
+            way = other - one
+            length = max(1.0, (way.x() ** 2 + way.y() ** 2) ** 0.5)
+            start = min(0.5, edge / length)
+            end = 1 - start if mark.dst is not None else 0.8 - 0.5 * start
+            left = min(1.0, (1 - done) / FADING)
+            share = start + (done if self.motion else STANDS_AT) * (end - start)
+            # Marks in opposite directions do not cover each other.
+            beside = QPointF(-way.y(), way.x()) * (REACH / length)
+            yield mark, one + way * share + beside, left if self.motion else 1.0
+
+
+def near(point: QPointF, other: QPointF, reach: float) -> bool:
+    """True if two points are at most `reach` px apart."""
+    box = QRectF(other.x() - reach, other.y() - reach, 2 * reach, 2 * reach)
+    return box.contains(point)

@@ -1,0 +1,167 @@
+"""Draws what is at the pins of simulated nodes: lamps, and buttons and sliders for the mouse."""
+
+from collections.abc import Callable
+
+from PyQt6.QtCore import QPointF, QRectF, Qt
+from PyQt6.QtGui import QColor, QFontMetricsF, QPainter, QPen
+
+from raftnow.host_ui.model.scene import RANGES, SceneNode, label_of
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.theme import look
+
+PARTS_ROOM = 34  # px, below a node
+HIGH, GAP = 22, 8
+LIGHT = 14  # px, from one of several lights to the next
+LIGHTS_MAX = 12  # the others are not drawn
+SLIDER = 64
+TOUCHED = ("button", *RANGES)
+WORDS = {
+    "lamp": "an output",
+    "lights": "coloured lights",
+    "button": "a button\nclick to press it; Shift-click to keep it pressed",
+    "slider": "the voltage that an ADC measures\ndrag to change it",
+    "thermometer": "the temperature\ndrag to change it",
+}
+
+
+class Parts:
+    """`touch(node, pin, value)` is called when the user presses a button or moves a slider."""
+
+    def __init__(self, touch: Callable[[int, int, float], object]):
+        self._touch = touch
+        self._places: list[tuple[QRectF, int, dict]] = []  # (box, node, part) of each
+        self._held: tuple[QRectF, int, dict] | None = None  # the part under the mouse button
+        self._stays = False  # True: the button stays pressed
+
+    def begin(self) -> None:
+        """Start a new picture."""
+        self._places.clear()
+
+    def paint(self, painter: QPainter, seen: SceneNode, top: QPointF, room: float) -> None:
+        """Draw the parts of a node in a row below `top`, at most `room` px wide."""
+        measure = QFontMetricsF(painter.font())
+        labels = [label_of(part) for part in seen.parts]
+        widths = [
+            _width(part) + (measure.horizontalAdvance(label) + 4 if label else 0)
+            for part, label in zip(seen.parts, labels, strict=True)
+        ]
+        wide = max(1, sum(widths) + GAP * (len(widths) - 1))
+        painter.save()
+        painter.translate(top)
+        size = min(1.0, room / wide)
+        painter.scale(size, size)
+        left = -wide / 2
+        for part, label, own in zip(seen.parts, labels, widths, strict=True):
+            box = QRectF(left, 4, _width(part), HIGH)
+            getattr(self, "_paint_" + part["kind"])(painter, box, part)
+            if label:
+                painter.setPen(QColor(look.dim))
+                beside = QRectF(box.right() + 4, box.top(), own - box.width(), HIGH)
+                painter.drawText(beside, Qt.AlignmentFlag.AlignCenter, label)
+            place = QRectF(top + box.topLeft() * size, box.size() * size)
+            self._places.append((place, seen.node_id, part))
+            left += own + GAP
+        painter.restore()
+
+    def _paint_lamp(self, painter, box, part):
+        _shine(painter, box.center(), HIGH / 2 - 3, QColor(theme.ORANGE), part["level"])
+
+    def _paint_lights(self, painter, box, part):
+        for number, colour in enumerate(part["colours"][:LIGHTS_MAX]):
+            red, green, blue, *white = colour
+            parts = [min(255, one + sum(white)) for one in (red, green, blue)]
+            brightest = max(parts)
+            pure = QColor(*(255 * one // brightest for one in parts)) if brightest else QColor()
+            middle = QPointF(box.left() + LIGHT * (number + 0.5), box.center().y())
+            # The eye sees a light at a tenth of its power as still bright.
+            _shine(painter, middle, LIGHT / 2 - 2, pure, (brightest / 255) ** 0.5)
+
+    def _paint_button(self, painter, box, part):
+        painter.setPen(QPen(QColor(look.text), 1.4))
+        painter.setBrush(QColor(look.panel))
+        painter.drawRoundedRect(box.adjusted(1, 1, -1, -1), 4, 4)
+        is_down = part["value"]
+        painter.setBrush(QColor(look.accent if is_down else look.line))
+        painter.drawEllipse(box.center(), *((HIGH / 2 - (7 if is_down else 5),) * 2))
+
+    def _paint_slider(self, painter, box, part):
+        least, most = RANGES[part["kind"]]
+        share = min(max(0.0, (part["value"] - least) / (most - least)), 1.0)
+        middle = box.center().y()
+        painter.setPen(QPen(QColor(look.dim), 3))
+        painter.drawLine(QPointF(box.left(), middle), QPointF(box.right(), middle))
+        painter.setPen(QPen(QColor(look.text), 1.4))
+        painter.setBrush(QColor(look.accent))
+        painter.drawEllipse(QPointF(box.left() + share * box.width(), middle), 6, 6)
+
+    _paint_thermometer = _paint_slider
+
+    # Mouse.
+
+    def _at(self, point):
+        for place in self._places:
+            if place[0].adjusted(-4, -4, 4, 4).contains(point):
+                return place
+        return None
+
+    def press(self, point: QPointF, stays: bool = False) -> bool:
+        """The mouse button is pressed at `point`. `stays`: keep a button pressed. False if there is
+        nothing to press or drag."""
+        self._held = self._at(point)
+        if self._held is None or self._held[2]["kind"] not in TOUCHED:
+            self._held = None
+            return False
+        _, node, part = self._held
+        if part["kind"] == "button":
+            # A click on a button that is already kept pressed releases it.
+            self._stays = stays and not part["value"]
+            self._touch(node, part["pin"], 1)
+        else:
+            self.drag(point)
+        return True
+
+    def drag(self, point: QPointF) -> bool:
+        """The mouse moves to `point`. False if it holds no part."""
+        if self._held is None:
+            return False
+        box, node, part = self._held
+        if part["kind"] in RANGES:
+            least, most = RANGES[part["kind"]]
+            share = min(max(0.0, (point.x() - box.left()) / box.width()), 1.0)
+            self._touch(node, part["pin"], round(least + share * (most - least), 2))
+        return True
+
+    def release(self) -> None:
+        """The mouse button is released."""
+        if self._held is not None and self._held[2]["kind"] == "button" and not self._stays:
+            self._touch(self._held[1], self._held[2]["pin"], 0)
+        self._held = None
+
+    def words(self, point: QPointF) -> str:
+        """The tooltip at `point`; "": none."""
+        place = self._at(point)
+        return f"pin {place[2]['pin']}: {WORDS[place[2]['kind']]}" if place else ""
+
+
+def _width(part):
+    if part["kind"] == "lights":
+        return LIGHT * min(len(part["colours"]), LIGHTS_MAX)
+    return SLIDER if part["kind"] in RANGES else HIGH
+
+
+def _shine(painter, middle, reach, colour, level):
+    """Draw a lamp with the brightness `level`, 0 to 1. Its outline is always visible."""
+    if level > 0:
+        glow = QColor(colour)
+        glow.setAlphaF(0.35 * level)
+        painter.setPen(Qt.PenStyle.NoPen)
+        painter.setBrush(glow)
+        painter.drawEllipse(middle, 1.5 * reach, 1.5 * reach)
+    painter.setPen(QPen(QColor(look.text if level > 0 else look.dim), 1.4))
+    painter.setBrush(QColor(look.window))
+    painter.drawEllipse(middle, reach, reach)
+    if level > 0:
+        inner = QColor(colour)
+        inner.setAlphaF(0.25 + 0.75 * level)
+        painter.setBrush(inner)
+        painter.drawEllipse(middle, reach, reach)

@@ -1,0 +1,290 @@
+"""The tables of the nodes, their databases and their logs."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from PyQt6.QtCore import QSize, Qt, pyqtSignal
+from PyQt6.QtGui import QBrush, QColor, QFont
+from PyQt6.QtWidgets import (
+    QAbstractItemView,
+    QHeaderView,
+    QTableWidget,
+    QTableWidgetItem,
+)
+
+from raftnow.host_ui.client.database import entry_text, place_text, shortened, value_text
+from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import ROLE_SIGNS, NodeState
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.theme import look
+from raftnow.raft.message import NOBODY
+
+FRESH_MS = 1500  # how long a changed value is highlighted
+WORDS_MAX = 6  # with more nodes, columns are narrow, and show signs instead of words
+ENTRIES_MAX = 60  # of a log: only the newest are shown
+UNKNOWN = "·"  # not known
+NOTHING = "–"  # known to be empty
+LETTERS_MAX = 9  # of a text; its tooltip shows all
+
+
+@dataclass(frozen=True, slots=True)
+class Cell:
+    """`colour`: a name in theme.COLOURS. `ground`: the background, such a name or a term."""
+
+    text: str
+    tip: str = ""
+    colour: str = "text"
+    ground: str | int = ""
+    is_underlined: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A row of the table. `tip`: the tooltip of its head."""
+
+    head: str
+    tip: str
+    cells: Sequence[Cell]
+
+
+class Table(QTableWidget):
+    """A table of Cells. The signal `chosen(row, column)` is sent when the user clicks a cell, or
+    presses Enter. Row -1: the head of the column."""
+
+    chosen = pyqtSignal(int, int)
+
+    def __init__(self, name: str, widths=QHeaderView.ResizeMode.Stretch):
+        super().__init__()
+        self._shown = None
+        self.setAccessibleName(name)
+        self.setShowGrid(False)
+        self.setCornerButtonEnabled(False)
+        self.setTabKeyNavigation(False)  # Tab goes to the next widget, not to the next cell
+        self.setEditTriggers(QAbstractItemView.EditTrigger.NoEditTriggers)
+        self.setSelectionMode(QAbstractItemView.SelectionMode.NoSelection)
+        self.setHorizontalScrollMode(QAbstractItemView.ScrollMode.ScrollPerPixel)
+        self.setTextElideMode(Qt.TextElideMode.ElideNone)
+        not_null(self.horizontalHeader()).setSectionResizeMode(widths)
+        not_null(self.verticalHeader()).setSectionResizeMode(QHeaderView.ResizeMode.Fixed)
+        self.cellClicked.connect(self.chosen)
+        self.cellActivated.connect(self.chosen)
+        not_null(self.horizontalHeader()).sectionClicked.connect(
+            lambda at: self.chosen.emit(-1, at)
+        )
+
+    def show_lines(self, heads: Sequence[str], lines: Sequence[Line]) -> bool:
+        """Show `lines` below `heads`. True if something has changed."""
+        shown = heads, lines, look.name
+        if shown == self._shown:
+            return False
+        self._shown = shown
+        if (self.rowCount(), self.columnCount()) != (len(lines), len(heads)):
+            self.setRowCount(len(lines))
+            self.setColumnCount(len(heads))
+        self.setHorizontalHeaderLabels(heads)
+        for row, line in enumerate(lines):
+            head = QTableWidgetItem(line.head + "  ")
+            head.setToolTip(theme.plain(line.tip))
+            head.setTextAlignment(Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter)
+            self.setVerticalHeaderItem(row, head)
+            for column, cell in enumerate(line.cells):
+                self.setItem(row, column, self._item(cell))
+        widths = map(self.sizeHintForColumn, range(len(heads)))
+        not_null(self.horizontalHeader()).setMinimumSectionSize(max(widths, default=0))
+        not_null(self.verticalHeader()).setDefaultSectionSize(self.fontMetrics().height() + 6)
+        self.updateGeometry()
+        return True
+
+    def _item(self, cell: Cell) -> QTableWidgetItem:
+        item = QTableWidgetItem(cell.text)
+        item.setToolTip(theme.plain(cell.tip))
+        item.setTextAlignment(Qt.AlignmentFlag.AlignCenter)
+        item.setForeground(QBrush(QColor(getattr(look, cell.colour))))
+        if isinstance(cell.ground, int):
+            item.setBackground(QBrush(look.term(cell.ground)))
+        elif cell.ground:
+            item.setBackground(QBrush(QColor(getattr(look, cell.ground))))
+        if cell.is_underlined:
+            font = QFont(self.font())
+            font.setUnderline(True)
+            item.setFont(font)
+        return item
+
+    def sizeHint(self) -> QSize:
+        """High enough for all rows."""
+        rows = not_null(self.verticalHeader()).defaultSectionSize() * self.rowCount()
+        return QSize(500, rows + not_null(self.horizontalHeader()).sizeHint().height())
+
+
+def heads(model: Model) -> list[str]:
+    """The heads of the columns, one for each node."""
+    nodes, leader = model.node_ids(), model.leader()
+    if len(nodes) > WORDS_MAX:
+        return [str(node) for node in nodes]
+    return [f"{'♛ ' if node == leader else ''}node {node}" for node in nodes]
+
+
+# Nodes.
+
+
+def _role(node: NodeState) -> str | None:
+    if node.silent:
+        return "✕ silent"
+    return node.role_name and f"{ROLE_SIGNS[node.role_name]} {node.role_name}"
+
+
+def _loss(node: NodeState) -> str:
+    return f"{100 * node.missed / max(1, node.frames + node.missed):.0f}"
+
+
+def _flash(node: NodeState) -> str | None:
+    return str(node.wear["years"] or "1000+") if node.wear else None
+
+
+def _up(node: NodeState) -> str | None:
+    if node.uptime_s is None:
+        return None
+    minutes, seconds = divmod(node.uptime_s, 60)
+    return f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
+
+
+def _program(node: NodeState) -> str | None:
+    if node.percent is not None:
+        return f"next: {node.percent} %"
+    return node.complaint or (NOTHING if node.program == "" else node.program)
+
+
+# (label, tooltip, function that reads it from a NodeState)
+FACTS = (
+    (
+        "role",
+        "leader: gets all changes, and sends them to the others. follower: copies the leader's"
+        " log.\npre-candidate: hears no leader. candidate: asks for votes.",
+        _role,
+    ),
+    ("term", "Each election begins a new term. A term has at most one leader.", lambda b: b.term),
+    (
+        "voted for",
+        "A node has one vote in each term, and saves it on flash.",
+        lambda b: NOTHING if b.vote == NOBODY else b.vote,
+    ),
+    ("last entry", "The number of the last entry in the node's log.", lambda b: b.last_index),
+    (
+        "on flash",
+        "The entries up to this one are on flash, and survive a power cut.",
+        lambda b: b.durable_index,
+    ),
+    (
+        "committed",
+        "A majority has the entries up to this one. They never change again.",
+        lambda b: b.commit_index,
+    ),
+    (
+        "applied",
+        "The entries up to this one are in the node's database.",
+        lambda b: b.applied_index,
+    ),
+    (
+        "signal, dBm",
+        "How well the node receives the leader: -40 dBm is very good, -85 dBm is very weak.",
+        lambda b: b.leader_rssi,
+    ),
+    ("lost, %", "How many of the node's frames did not reach this PC.", _loss),
+    ("memory, KiB", "Free memory of the node.", lambda b: b.heap and b.heap // 1024),
+    ("flash, years", "How long the flash will last if the node writes as much as now.", _flash),
+    ("running for", "Time since the node started, h:mm:ss.", _up),
+    (
+        "program",
+        "The program on the node, or its error, or how much of the next program has arrived.",
+        _program,
+    ),
+)
+
+
+def of_nodes(model: Model) -> list[Line]:
+    """A row for each fact, a column for each node."""
+    return [
+        Line(name, tip, [_fact(model, model.nodes[n], tip, read) for n in model.node_ids()])
+        for name, tip, read in FACTS
+    ]
+
+
+def _fact(model, node, tip, read) -> Cell:
+    value = read(node)
+    text = UNKNOWN if value is None else str(value)
+    if read is _role and len(model.nodes) > WORDS_MAX:
+        text = text[0]
+    short = text if read is _role else shortened(text, 12)
+    return Cell(short, tip if short == text else text, "dim" if node.silent else "text")
+
+
+# Databases.
+
+
+def of_databases(model: Model, now_ms: float) -> list[Line]:
+    """A row for each place, a column for each node. A value that differs from the newest database
+    has a sign and a colour."""
+    newest = model.reference()
+    places = model.places()
+    if not places:
+        why = "The database is empty." if newest else "No node has sent its database yet."
+        return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
+    lines = []
+    for place in places:
+        cells = [
+            _held(model, model.nodes[node], place, newest, now_ms) for node in model.node_ids()
+        ]
+        name = shortened(printable(str(place)))
+        lines.append(Line(name, f"{place_text(place)}; click to change", cells))
+    return lines
+
+
+def _held(model, node, place, newest, now_ms) -> Cell:
+    if node.database is None:
+        return Cell(UNKNOWN, "this node has not sent its database yet", "dim", "field")
+    value = node.database.get(place)
+    text = NOTHING if value is None else printable(str(value))
+    tip = f"{value_text(value)}, after entry {node.values_index}"
+    if not isinstance(value, int):
+        text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
+    ground = "fresh" if now_ms - node.changed_ms.get(place, -FRESH_MS) < FRESH_MS else "field"
+    if model.differs(node.node_id, place, newest[1]):
+        text, ground = f"≠ {text}", "differs"
+        tip += f"; the newest database, after {newest[0]}, has {value_text(newest[1].get(place))}"
+    return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
+
+
+# Logs, as in Figure 6 of the Raft paper.
+
+
+def of_logs(model: Model) -> tuple[list[str], list[Line]]:
+    """(the indexes, a row for each node with the term of each entry). A background colour means
+    committed, brackets not yet committed, ✕ replaced by another entry, underlined on flash."""
+    logs = [node.log for node in model.nodes.values() if node.log]
+    last = max((log.last for log in logs), default=0)
+    first = max(1, min((max(log.first, 1) for log in logs), default=1), last - ENTRIES_MAX + 1)
+    indexes = range(first, last + 1)
+    tip = "The term of each entry. Coloured: committed. (In brackets): not yet. ✕: replaced."
+    tip += "\nUnderlined: on flash."
+    names = [f"♛ {n}" if n == model.leader() else str(n) for n in model.node_ids()]
+    lines = [
+        Line(name, tip, [_entry(model, model.nodes[node_id], index) for index in indexes])
+        for name, node_id in zip(names, model.node_ids(), strict=True)
+    ]
+    return [str(index) for index in indexes], lines
+
+
+def _entry(model, node, index) -> Cell:
+    if node.log is None or not max(1, node.log.first) <= index <= node.log.last:
+        return Cell("")
+    term = node.log.term_at(index)
+    entry = model.entry(index, term)
+    what = f"entry {index} of term {term}" + (f": {entry_text(*entry)}" if entry else "")
+    on_flash = node.durable_index is not None and index <= node.durable_index
+    if model.is_committed(index, term):
+        return Cell(str(term), f"{what}\ncommitted", "text", term, on_flash)
+    if model.is_overruled(index, term):
+        return Cell(f"{term} ✕", f"{what}\nanother entry is committed here", "bad", "", on_flash)
+    return Cell(f"({term})", f"{what}\nnot committed yet", "text", "", on_flash)

@@ -1,0 +1,206 @@
+"""The timeline: a line for each node with its roles, and buttons to move in time."""
+
+from collections.abc import Iterator
+
+from PyQt6.QtCore import QPointF, QRectF, Qt, pyqtSignal
+from PyQt6.QtGui import QAction, QColor, QFontMetricsF, QPainter, QPen
+from PyQt6.QtWidgets import QHBoxLayout, QLabel, QToolButton, QVBoxLayout, QWidget
+
+from raftnow.host_ui.model.events import ALARM, COMMIT, NOTE, REBOOT, Event
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.roles import Roles
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.events import clock_time
+from raftnow.host_ui.viewer.theme import look
+from raftnow.raft.message import CANDIDATE, LEADER, PRE_CANDIDATE
+from raftnow.raft.names import ROLE_NAMES
+
+SPANS_S = (2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600)
+FOOT = 6  # px
+NEAR_PX = 5  # from an event to the mouse
+MARKED = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # {event with a dot: its colour}
+
+
+class Lanes(QWidget):
+    """The roles of the nodes in the history of `player`. The mouse wheel, or the keys up and down,
+    show more or less time. The signal `moved(ms)` is sent when the user clicks a moment."""
+
+    moved = pyqtSignal(object)
+
+    def __init__(self, player: Player):
+        super().__init__()
+        self._player = player
+        self._roles = player.history.roles
+        self._span = SPANS_S.index(30)
+        self.setMouseTracking(True)
+        self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
+        self.setMinimumHeight(80)
+        self.setAccessibleName("Timeline")
+        self.setAccessibleDescription("The panel Events shows the same as text")
+
+    # Geometry.
+
+    def _window(self) -> tuple[float, float]:
+        """The first and the last moment that can be seen, ms."""
+        player, history = self._player, self._player.history
+        kept_ms = max(1, history.last_ms - history.first_ms)
+        span_ms = min(SPANS_S[self._span] * 1000, kept_ms)
+        last_ms = min(max(player.at_ms + span_ms // 3, history.first_ms + span_ms), history.last_ms)
+        return last_ms - span_ms, last_ms
+
+    def _left(self) -> float:
+        return QFontMetricsF(self.font()).horizontalAdvance("♛ 223 ") + theme.MARGIN
+
+    def x_of(self, ms: float) -> float:
+        """The place of a moment, px."""
+        first_ms, last_ms = self._window()
+        return self._left() + (ms - first_ms) * self._room() / (last_ms - first_ms)
+
+    def ms_at(self, x: float) -> int:
+        """The moment at `x` px."""
+        first_ms, last_ms = self._window()
+        return int(first_ms + (x - self._left()) * (last_ms - first_ms) / self._room())
+
+    def _room(self) -> float:
+        return max(1.0, self.width() - self._left() - theme.MARGIN)
+
+    def _lane(self, place: int) -> tuple[float, float]:
+        """(top, height) of a lane, px."""
+        high = (self.height() - FOOT) / max(1, len(self._roles.lanes))
+        return place * high, min(high, 26.0)
+
+    def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
+        """Yield (from ms, to ms, role, term) for the lane of a node."""
+        lane, (first_ms, last_ms) = list(self._roles.lanes[node]), self._window()
+        ends = [change[0] for change in lane[1:]] + [max(last_ms, lane[-1][0])]
+        for (start_ms, role, term), end_ms in zip(lane, ends, strict=True):
+            if end_ms >= first_ms and start_ms <= last_ms:
+                yield max(start_ms, first_ms), min(end_ms, last_ms), role, term
+
+    def _events(self) -> list[Event]:
+        first_ms, last_ms = self._window()
+        events = self._player.history.events
+        return [event for event in events if first_ms <= event.at_ms <= last_ms]
+
+    # Painting.
+
+    def paintEvent(self, _event) -> None:
+        painter = QPainter(self)
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        nodes, events = sorted(self._roles.lanes), self._events()
+        painter.setPen(QPen(QColor(look.line), 1))
+        for event in events:
+            if event.kind == COMMIT:
+                x = self.x_of(event.at_ms)
+                painter.drawLine(QPointF(x, 0), QPointF(x, self.height() - FOOT))
+        for place, node in enumerate(nodes):
+            self._paint_lane(painter, node, *self._lane(place))
+        for event in events:
+            if event.kind in MARKED:
+                place = nodes.index(event.node) if event.node in nodes else 0
+                top, high = self._lane(place)
+                painter.setPen(QPen(QColor(look.mark_line), 1))
+                painter.setBrush(QColor(getattr(look, MARKED[event.kind])))
+                painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + high / 2), 4, 4)
+        x = self.x_of(self._player.at_ms)
+        painter.setPen(QPen(QColor(look.good if self._player.live else look.warn), 2))
+        painter.drawLine(QPointF(x, 0), QPointF(x, self.height() - FOOT))
+
+    def _paint_lane(self, painter, node: int, top: float, high: float) -> None:
+        middle = top + high / 2
+        leads = node == self._player.model.leader()
+        letters = QFontMetricsF(self.font())
+        if leads or high > 0.7 * letters.height():  # else the names would overlap
+            painter.setPen(QColor(look.text))
+            right = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
+            box = QRectF(0, middle - 20, self._left() - theme.GAP, 40)
+            painter.drawText(box, right, f"♛ {node}" if leads else str(node))
+        for start_ms, end_ms, role, term in self.segments(node):
+            left, wide = self.x_of(start_ms), max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
+            if role == LEADER and term is not None:
+                box = QRectF(left, top + 2, wide, high - 4)
+                painter.fillRect(box, look.term(term))
+                text = f"leads term {term}"
+                if wide > letters.horizontalAdvance(text) + 8 and high > letters.height():
+                    painter.setPen(QColor(look.text))
+                    painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
+                continue
+            pen = QPen(QColor(look.dim), 1.6)
+            if role in (CANDIDATE, PRE_CANDIDATE):
+                pen = QPen(QColor(look.warn), 6)
+            elif role == Roles.SILENT:
+                pen = QPen(QColor(look.bad), 1.6, Qt.PenStyle.DotLine)
+            pen.setCapStyle(Qt.PenCapStyle.FlatCap)
+            painter.setPen(pen)
+            painter.drawLine(QPointF(left, middle), QPointF(left + wide, middle))
+
+    # Mouse and keys.
+
+    def wheelEvent(self, event) -> None:
+        self.zoom(-1 if event.angleDelta().y() > 0 else 1)
+
+    def keyPressEvent(self, event) -> None:
+        if event.key() in (Qt.Key.Key_Up, Qt.Key.Key_Down):
+            self.zoom(-1 if event.key() == Qt.Key.Key_Up else 1)
+        else:
+            super().keyPressEvent(event)
+
+    def zoom(self, steps: int) -> None:
+        """Show more time, or less if negative."""
+        self._span = max(0, min(self._span + steps, len(SPANS_S) - 1))
+        self.update()
+
+    def mousePressEvent(self, event) -> None:
+        self.moved.emit(self.ms_at(event.position().x()))
+
+    def mouseMoveEvent(self, event) -> None:
+        theme.show_tip(self, event, self.describe(event.position()))
+
+    def describe(self, point: QPointF) -> str:
+        """The tooltip at `point`."""
+        at_ms, lines = self.ms_at(point.x()), []
+        for place, node in enumerate(sorted(self._roles.lanes)):
+            top, high = self._lane(place)
+            if top <= point.y() < top + high:
+                for start_ms, end_ms, role, term in self.segments(node):
+                    if start_ms <= at_ms <= end_ms:
+                        lines.append(f"node {node}: {_described(role, term)}")
+        near = [e for e in self._events() if abs(self.x_of(e.at_ms) - point.x()) < NEAR_PX]
+        return "\n".join([*lines, *(event.text for event in near[:8])])
+
+
+def _described(role: int | None, term: int | None) -> str:
+    if role == Roles.SILENT:
+        return "silent"
+    return "role not known" if role is None else f"{ROLE_NAMES[role]} in term {term}"
+
+
+class Timeline(QWidget):
+    """The lanes, and below them buttons for the most important `actions`."""
+
+    BUTTONS = ("pause", "before", "next", "slower", "faster", "live")
+
+    def __init__(self, player: Player, actions: dict[str, QAction]):
+        super().__init__()
+        self._player = player
+        self.lanes = Lanes(player)
+        self.moment = QLabel()
+        self.moment.setWordWrap(True)
+        row = QHBoxLayout()
+        row.setContentsMargins(theme.MARGIN, 0, theme.MARGIN, theme.GAP)
+        for name in self.BUTTONS:
+            button = QToolButton()
+            button.setDefaultAction(actions[name])
+            row.addWidget(button)
+        row.addWidget(self.moment, 1)
+        layout = QVBoxLayout(self)
+        layout.setContentsMargins(0, 0, 0, 0)
+        layout.addWidget(self.lanes, 1)
+        layout.addLayout(row)
+
+    def refresh(self) -> None:
+        """Show the moment of the player."""
+        player, history = self._player, self._player.history
+        of_day = clock_time(player.at_ms + history.wall_ms)
+        self.moment.setText(f"{of_day}, {player.speed_text}")
+        self.lanes.update()

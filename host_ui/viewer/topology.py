@@ -1,0 +1,324 @@
+"""The picture: the nodes in a circle, what is at their pins, and the frames between them.
+
+It draws a host_ui.model.scene.Scene. If the cluster is split, each group has its own circle, with a
+dashed line between them.
+"""
+
+import math
+from itertools import islice
+
+from PyQt6.QtCore import QPointF, QRectF, Qt, pyqtSignal
+from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QPainter, QPen
+from PyQt6.QtWidgets import QWidget
+
+from raftnow.host_ui.model.frames import member_name
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.scene import (
+    FOLLOWS,
+    GONE,
+    LEADS,
+    STANDS,
+    Scene,
+    SceneBuilder,
+    SceneNode,
+    sign_of,
+)
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.moving_marks import SIGNS, MovingMarks, near, paint_sign, polygon
+from raftnow.host_ui.viewer.parts import PARTS_ROOM, Parts
+from raftnow.host_ui.viewer.theme import look
+from raftnow.raft.names import TYPE_NAMES
+
+NEAR_PX = 10
+SETTLES = 0.25  # of the way to its new place, a node moves in each picture
+AS_TEXT = "The panels Nodes and Events show the same as text"
+HINT = "Right-click a node to kill it, split it off…"
+
+
+class Picture(QWidget):
+    """Draws the state in `model`. Call `show_moment` for each new picture."""
+
+    picked = pyqtSignal(int)  # a node was clicked
+    menu_wanted = pyqtSignal(object)  # the menu of a node, at this place on the screen
+    mark_picked = pyqtSignal(object)  # a Mark was clicked
+    touched = pyqtSignal(int, int, float)  # (node, pin, new value): the user changes a part
+
+    def __init__(self, model: Model):
+        super().__init__()
+        self._model = model
+        self.moving = MovingMarks()
+        self._taken = 0  # how many marks of the model have started
+        self._now_ms = 0.0
+        self._points = {}  # node: its middle, px
+        self._builder = SceneBuilder()
+        self.scene: Scene = self._builder.show(model, 0)
+        self._parts = Parts(self.touched.emit)
+        self._room = 0.0  # px, for the parts of one node
+        self.selected = None  # the chosen node
+        self.hint = HINT
+        self.past: str | None = None  # if the shown moment is in the past: how long ago
+        self.painted = 0  # how many pictures were drawn
+        self.setMinimumSize(320, 240)
+        self.setMouseTracking(True)
+        self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
+        self.setAccessibleName("Nodes")
+        self.setAccessibleDescription(AS_TEXT)
+
+    def select(self, node: int) -> None:
+        """Choose node `node`: the menu Node is about it."""
+        self.selected = node
+        self.setAccessibleDescription(f"Node {node} is chosen. {AS_TEXT}")
+
+    def show_moment(self, model: Model, now_ms: float, parts: dict | None = None) -> None:
+        """Draw `model` at the moment `now_ms`. `parts`: see SceneBuilder.show."""
+        self._now_ms = now_ms
+        if model is not self._model:
+            self._model = model
+            self.moving.clear()
+            self._taken = model.mark_count - len(model.marks)
+        # First, as marks only go to nodes of the same group.
+        self.scene = self._builder.show(model, now_ms, parts)
+        new = min(model.mark_count - self._taken, len(model.marks))
+        self._taken = model.mark_count
+        marks = list(islice(reversed(model.marks), new))
+        self.moving.start(reversed(marks), self._hearers)
+        for node, place in self._places().items():
+            at = self._points.get(node, place)
+            self._points[node] = at + (place - at) * (SETTLES if self.moving.motion else 1)
+        self.update()
+
+    def _hearers(self, node: int) -> list[int]:
+        """The nodes that may hear `node`."""
+        return next((group for group in self.groups if node in group), self._model.node_ids())
+
+    @property
+    def groups(self) -> list[list[int]]:
+        """Nodes of different groups do not hear each other; empty: there is one group."""
+        return self.scene.groups
+
+    def is_gone(self, node: NodeState) -> bool:
+        """True if `node` is silent, and so crossed out."""
+        return self._builder.is_gone(node)
+
+    # Geometry, px.
+
+    @property
+    def size_px(self) -> float:
+        """From the middle of a node to its edge."""
+        room = min(self.width() / (1 + bool(self.groups)), self.height())
+        return max(17.0, min(room / (5 + 1.1 * len(self._model.nodes)), self.height() / 13))
+
+    def _middle(self) -> QPointF:
+        return QPointF(self.width() / 2, self.height() / 2)
+
+    def _places(self) -> dict[int, QPointF]:
+        """The place of each node."""
+        groups = self.groups or [self._model.node_ids()]
+        size, wide = self.size_px, self.width() / len(groups)
+        # Room for the crown or the role, and for the title of a group.
+        above = max(2.2 * size, size + 40) + (44 if self.groups else 0)
+        if any(seen.parts for seen in self.scene.nodes.values()):
+            above += PARTS_ROOM
+        reach = max(size, min(wide / 2 - size - 30, self.height() / 2 - above))
+        most = max(map(len, groups), default=1)
+        # With many nodes, a row of parts must not be wider than its node.
+        apart = 2 * reach * math.sin(math.pi / max(2, most))
+        self._room = apart - theme.MARGIN if most <= 5 else 2 * size
+        places = {}
+        for number, group in enumerate(groups):
+            middle = QPointF((number + 0.5) * wide, self._middle().y())
+            for at, node in enumerate(group):
+                turn = 2 * math.pi * at / len(group)
+                places[node] = middle + QPointF(math.sin(turn), -math.cos(turn)) * reach
+        return places
+
+    def node_at(self, point: QPointF) -> int | None:
+        """The node at `point`, or None."""
+        reach = self.size_px + 4
+        return next((n for n, place in self._points.items() if near(point, place, reach)), None)
+
+    def mark_at(self, point: QPointF):
+        """The frame at `point`, a `Mark`, or None."""
+        marks = [mark for mark, place, _ in self._moving_marks() if near(point, place, NEAR_PX)]
+        return marks[-1] if marks else None
+
+    def _moving_marks(self):
+        return self.moving.at(self._now_ms, self._points, self._middle(), self.size_px + 4)
+
+    # Painting.
+
+    def paintEvent(self, _event) -> None:
+        painter = QPainter(self)
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        self.paint(painter)
+        painter.end()
+        self.painted += 1
+
+    def paint(self, painter: QPainter) -> None:
+        """Draw everything. Labels come last, so that nothing covers them."""
+        model = self._model
+        painter.fillRect(self.rect(), QColor(look.window))
+        self._text(painter, self.hint, QPointF(theme.GAP, theme.GAP), -1, look.dim)
+        if self.groups:
+            self._paint_split(painter)
+        if model.nodes:
+            self._paint_pc(painter)
+            self._paint_legend(painter)
+        for mark, place, left in self._moving_marks():
+            painter.setOpacity(left)
+            paint_sign(painter, sign_of(mark), place, look.mark_line)
+        painter.setOpacity(1)
+        self._parts.begin()
+        for node, point in self._points.items():
+            if node in self.scene.nodes:
+                self._paint_node(painter, self.scene.nodes[node], point)
+        if self.past:
+            painter.setPen(QPen(QColor(look.warn), 4))
+            painter.setBrush(Qt.BrushStyle.NoBrush)
+            painter.drawRect(self.rect())
+            top = QPointF(self.width() / 2, theme.MARGIN)
+            self._text(painter, self.past, top, 1, look.warn, centred=True)
+
+    def _text(self, painter, text, at, bigger, colour, centred=False, bold=False) -> float:
+        """Write a line of text below `at`, on a plain background. Returns its height."""
+        font = self._font(bigger, bold)
+        measure = QFontMetricsF(font)
+        wide, high = measure.horizontalAdvance(text), measure.height()
+        box = QRectF(at.x() - wide / 2 if centred else at.x(), at.y(), wide + 1, high)
+        painter.fillRect(box.toRect(), QColor(look.window))
+        painter.setFont(font)
+        painter.setPen(QColor(colour))
+        painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
+        return high
+
+    def _font(self, bigger: float, bold: bool = False) -> QFont:
+        font = QFont(self.font())
+        font.setPointSizeF(max(7.0, font.pointSizeF() + bigger))
+        font.setBold(bold)
+        return font
+
+    def _paint_split(self, painter) -> None:
+        """Draw a dashed line between the groups, and above each group its count of live voters."""
+        count = len(self.groups)
+        wide = self.width() / count
+        voters = {node_id for node_id, node in self._model.nodes.items() if node.votes}
+        live_voters = voters & {n for n, node in self.scene.nodes.items() if node.shape != GONE}
+        painter.setPen(QPen(QColor(look.bad), 6, Qt.PenStyle.DashLine))
+        for number in range(1, count):
+            x = number * wide
+            painter.drawLine(QPointF(x, 40), QPointF(x, self.height() - 20.0))
+        for number, group in enumerate(self.groups):
+            text = f"{len(live_voters.intersection(group))} of {len(voters)} votes"
+            leader = self.scene.leader
+            text += f", led by {leader}" if leader in group else ", cut off"
+            top = QPointF((number + 0.5) * wide, 30)
+            self._text(painter, text, top, 1, look.text, centred=True, bold=True)
+
+    def _paint_pc(self, painter) -> None:
+        middle = self._middle()
+        painter.setPen(QPen(QColor(look.dim), 1.6))
+        painter.setBrush(QColor(look.panel))
+        painter.drawRoundedRect(QRectF(middle.x() - 22, middle.y() - 16, 44, 28), 4, 4)
+        painter.drawLine(middle + QPointF(-26, 16), middle + QPointF(26, 16))
+        self._text(painter, "this PC", middle + QPointF(0, 18), -1, look.dim, centred=True)
+
+    def _paint_legend(self, painter) -> None:
+        high = QFontMetricsF(self._font(-1)).height()
+        top = self.height() - high * len(SIGNS) - theme.GAP
+        for number, name in enumerate(SIGNS):
+            at = QPointF(theme.MARGIN, top + number * high)
+            paint_sign(painter, name, at + QPointF(0, high / 2), look.mark_line)
+            self._text(painter, name, at + QPointF(10, 0), -1, look.dim)
+
+    def _paint_node(self, painter, seen: SceneNode, point: QPointF) -> None:
+        """The shape shows the role: a square with a crown is the leader, a triangle asks for votes,
+        a crossed-out node is silent."""
+        size, leads = self.size_px, seen.crowned
+        painter.setPen(QPen(QColor(look.accent if leads else look.text), 3 if leads else 1.8))
+        painter.setBrush(QColor(look.field))
+        if seen.shape == GONE:
+            painter.setPen(QPen(QColor(look.dim), 1.8, Qt.PenStyle.DashLine))
+        if seen.shape == LEADS:
+            painter.drawRoundedRect(
+                QRectF(point.x() - size, point.y() - size, 2 * size, 2 * size), 6, 6
+            )
+        elif seen.shape == STANDS:
+            painter.drawPolygon(polygon("triangle", point, size))
+        else:
+            painter.drawEllipse(point, size, size)
+        if leads:
+            self._text(painter, "♛", point - QPointF(0, size * 2.1), size / 2.5, theme.ORANGE, True)
+        elif seen.shape == FOLLOWS and self.moving.motion:
+            self._paint_timer(painter, point, size + 5)
+        if seen.shape == GONE:
+            painter.setPen(QPen(QColor(look.bad), 4))
+            for corner in (QPointF(size, size) * 0.8, QPointF(size, -size) * 0.8):
+                painter.drawLine(point - corner, point + corner)
+        around = size + 9
+        box = QRectF(point.x() - around, point.y() - around, 2 * around, 2 * around)
+        if seen.node_id == self.selected:
+            painter.setPen(QPen(QColor(look.accent), 1.6, Qt.PenStyle.DashLine))
+            painter.setBrush(Qt.BrushStyle.NoBrush)
+            painter.drawRoundedRect(box, 12, 12)
+        painter.setFont(self._font(size / 5, bold=True))
+        painter.setPen(QColor(look.text))
+        painter.drawText(box, Qt.AlignmentFlag.AlignCenter, str(seen.node_id))
+        below = point + QPointF(0, size + 12)
+        if len(self.scene.nodes) <= 9 or leads:
+            colour = look.text if leads else look.dim
+            high = self._text(painter, seen.word, below, 0, colour, True, bold=leads)
+            below += QPointF(0, high)
+        painter.setFont(self._font(-1))
+        self._parts.paint(painter, seen, below, self._room)
+
+    def _paint_timer(self, painter, point, reach) -> None:
+        """Draw an arc for the time without a leader. When it is orange, the node may ask for
+        votes."""
+        waits = self.scene.waits
+        if waits is None:
+            return
+        box = QRectF(point.x() - reach, point.y() - reach, 2 * reach, 2 * reach)
+        may_stand = waits > self.scene.may_stand
+        painter.setPen(QPen(QColor(look.warn if may_stand else look.dim), 3))
+        painter.setBrush(Qt.BrushStyle.NoBrush)
+        painter.drawArc(box, 90 * 16, int(-360 * 16 * waits))
+
+    # Mouse.
+
+    def mousePressEvent(self, event) -> None:
+        if event.button() == Qt.MouseButton.LeftButton:
+            stays = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
+            if self._parts.press(event.position(), stays):
+                return
+        node, mark = self.node_at(event.position()), self.mark_at(event.position())
+        if node is not None:
+            self.picked.emit(node)
+            if event.button() == Qt.MouseButton.RightButton:
+                self.menu_wanted.emit(event.globalPosition().toPoint())
+        elif mark is not None:
+            self.mark_picked.emit(mark)
+
+    def mouseReleaseEvent(self, _event) -> None:
+        self._parts.release()
+
+    def mouseMoveEvent(self, event) -> None:
+        point = event.position()
+        if self._parts.drag(point):
+            return
+        node_id, mark = self.node_at(point), self.mark_at(point)
+        if node_id is not None:
+            node = self._model.nodes.get(node_id)  # None: not heard yet
+            text = f"node {node_id}" + (f" runs {node.program}" if node and node.program else "")
+            text += "\nclick: choose it; right-click: open its menu"
+        elif mark is not None:
+            text = describe(mark) + "\nclick: show its fields"
+        else:
+            text = self._parts.words(point)
+        theme.show_tip(self, event, text)
+
+
+def describe(mark) -> str:
+    """A frame in words."""
+    target = member_name(mark.dst) if mark.dst else "all nodes (nobody knows which received it)"
+    return f"{TYPE_NAMES[mark.type]}: {member_name(mark.src)} → {target}, term {mark.term}"

@@ -1,0 +1,54 @@
+"""The strip of the tour: what happens, and what to do next."""
+
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.viewer.banner import Banner
+from raftnow.host_ui.viewer.tour import STEPS, Tour
+
+
+class TourBanner(Banner):
+    """Hidden until `begin`. `write`: see Tour."""
+
+    def __init__(self, write):
+        buttons = {"Do it": self._do, "Next": self._next, "End the tour": self.stop}
+        super().__init__("tour", buttons)
+        self._write = write
+        self.tour = None
+        self.offer, self.next, self.end = self.buttons.values()
+        self.offer.setObjectName("main")
+
+    def begin(self, model: Model, now_ms: int, faults=None) -> None:
+        """Start the tour from its first step. `model` and `faults`: see Tour."""
+        self.tour = Tour(model, now_ms, self._write, faults)
+        self.refresh(now_ms)
+
+    def stop(self) -> None:
+        self.tour = None
+        self.say("")
+
+    def refresh(self, now_ms: float) -> None:
+        """Show the text and the buttons of this moment."""
+        tour = self.tour
+        if tour is None:
+            return
+        tour.tick(now_ms)
+        assert tour.step is not None  # _next stops the tour after its last step
+        self.offer.setVisible(tour.can_do())
+        self.offer.setText(tour.step.offer)
+        is_last = tour.number == len(STEPS)
+        self.end.setVisible(not is_last)
+        self.next.setText("Done" if is_last else "Next" if tour.moral else "Skip")
+        text = tour.moral or tour.step.text
+        self.say(f"<b>{tour.title}</b> &nbsp;({tour.number} of {len(STEPS)})<br>{text}", 3)
+
+    def _do(self) -> None:
+        assert self.tour is not None  # else the banner is hidden
+        self.tour.do()
+        self.refresh(self.tour.now_ms)
+
+    def _next(self) -> None:
+        assert self.tour is not None  # else the banner is hidden
+        self.tour.next()
+        if self.tour.step is None:
+            self.stop()
+        else:
+            self.refresh(self.tour.now_ms)

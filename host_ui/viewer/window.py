@@ -1,0 +1,642 @@
+"""The window: connects the cluster, the model and the panels.
+
+One timer takes the frames that have arrived, and draws the moment that the player shows. Arriving
+frames never draw anything themselves, so many frames need no more drawing than few.
+"""
+
+import os
+import pathlib
+import time
+from collections.abc import Callable
+from html import escape
+
+from PyQt6.QtCore import QEvent, QPoint, QSize, Qt, QTimer, pyqtSignal
+from PyQt6.QtGui import (
+    QAction,
+    QCloseEvent,
+    QDragEnterEvent,
+    QDropEvent,
+    QFontDatabase,
+    QKeyEvent,
+    QKeySequence,
+)
+from PyQt6.QtWidgets import (
+    QAbstractButton,
+    QAbstractItemView,
+    QApplication,
+    QComboBox,
+    QFileDialog,
+    QHBoxLayout,
+    QHeaderView,
+    QLabel,
+    QMainWindow,
+    QMenuBar,
+    QMessageBox,
+    QSizePolicy,
+    QStatusBar,
+    QVBoxLayout,
+    QWidget,
+)
+
+from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.model.events import Event, Mark
+from raftnow.host_ui.model.lessons import LESSONS
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import counted
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.recording import SUFFIX, Recording, RecordingError, Writer
+from raftnow.host_ui.model.timeline import History, Live, Replay
+from raftnow.host_ui.viewer import tables, theme
+from raftnow.host_ui.viewer.banner import Banner
+from raftnow.host_ui.viewer.docks import Docks, is_seen
+from raftnow.host_ui.viewer.events import KINDS, Events, Frames, clock_time, news
+from raftnow.host_ui.viewer.faults import Faults
+from raftnow.host_ui.viewer.form import Form
+from raftnow.host_ui.viewer.invariants import Promises
+from raftnow.host_ui.viewer.keys import FILE, HELP, LESSON, MENUS, NODE, TIME, VIEW, Row, sheet
+from raftnow.host_ui.viewer.lesson_banner import LessonBanner
+from raftnow.host_ui.viewer.menu import Menu
+from raftnow.host_ui.viewer.preferences import Preferences
+from raftnow.host_ui.viewer.program_drop import ProgramDrop
+from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.status import Status
+from raftnow.host_ui.viewer.tables import Table
+from raftnow.host_ui.viewer.timeline import Timeline
+from raftnow.host_ui.viewer.topology import Picture
+from raftnow.host_ui.viewer.tour_banner import TourBanner
+
+FRAME_MS = 25
+TEXT_MS = 100  # texts and tables change less often than the picture
+OPENING_MS = 1500  # no error message before that
+SLOW = 0.1  # slow motion: seconds of the nodes in one of ours
+READ_S = 0.008  # how long to read in a recording for each picture
+SIZE = 1366, 820  # px, if the screen is large enough
+FRAME = 4, 48  # px for borders and title bar, as their real size is known too late
+PLACE = 2  # the place in the database that the tour changes
+FOLDER = "recordings"
+RECORDINGS = f"Recording (*{SUFFIX})"
+OWN_KEYS = (
+    (QAbstractButton | QComboBox, {Qt.Key.Key_Space}),
+    (QAbstractItemView, {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Home, Qt.Key.Key_End}),
+)
+LETTERS_MIN, LETTERS_MAX, LETTERS_STEP = 80, 200, 10  # percent
+
+
+class Window(QMainWindow):
+    """Shows the live cluster of `link`, or without a link the History `replay`.
+
+    `look`: None: light or dark as the system. `recordings`: the folder for recordings of alarms.
+    `preferences`: what a person chose before. `simulated`: a
+    host_ui.client.simulated.SimulationControl. `greets`: a first-time user gets the tour.
+    `perform(name)` plays a story and returns its History; None: there are no lessons. `load`
+    compiles a program that is dropped on the window (program_drop.ProgramDrop). `lesson`: the name
+    of the one in `replay`.
+    """
+
+    others = []  # windows with lessons and recordings: without a reference, Qt would close them
+    closed = pyqtSignal()
+
+    def __init__(
+        self,
+        link: Link | None,
+        title: str,
+        look: theme.Theme | None = None,
+        replay: History | None = None,
+        recordings: str = FOLDER,
+        preferences: Preferences | None = None,
+        simulated=None,
+        greets: bool = False,
+        perform: Callable | None = None,
+        load: Callable | None = None,
+        lesson: str = "",
+    ):
+        super().__init__()
+        self.link = link
+        if replay is None:
+            assert link is not None, "give either a link or a replay"
+            self.history: History = Live(link.cluster, link.now_ms())
+        else:
+            self.history = replay
+        self.player = Player(self.history, live=replay is None)
+        self.recordings = pathlib.Path(recordings)
+        self._is_alarm_kept = False
+        self.preferences = preferences or Preferences()
+        self._simulated = simulated or link and SimulationControl(link)
+        self._status = None if link is None else Status(link, self._simulated)
+        self._perform = perform
+        self._drop = None if link is None or load is None else ProgramDrop(link, load, self._say)
+        self.setAcceptDrops(self._drop is not None)
+        self._is_read = replay is None  # True: the recording is read to its end
+        self._opened_ms = self.now_ms()
+        self._text_due_ms = 0
+        general = QFontDatabase.SystemFont.GeneralFont
+        self._points = QFontDatabase.systemFont(general).pointSizeF()  # normal size of letters
+        self.setWindowTitle(title)
+        self._make_panels(lesson)
+        self.rows = self._rows()
+        self._make_actions()
+        self.timeline = Timeline(self.player, self.actions_by_name)
+        self._lay_out()
+        self._connect()
+        theme.apply(look or theme.chosen(self.preferences.get("theme", "")))
+        self._scale(self.preferences.get("letters", 100))
+        room = not_null(self.screen()).availableSize() - QSize(*FRAME)
+        self.resize(room.boundedTo(QSize(*SIZE)))
+        self.docks.restore()
+        if replay is not None:
+            self.picture.hint = ""
+            self.docks.docks["database"].setHidden(bool(lesson))
+            for name in ("nodes", "logs") if lesson else ("timeline",):
+                self.docks.show(name)
+            if lesson:
+                self.docks.pull_out("logs")
+        if greets and not self.preferences.get("tour", False):
+            self._tour()
+        self.picture.setFocus()  # so that single keys work until the user clicks a field
+        self._timer = QTimer(self)
+        self._timer.timeout.connect(self._frame)
+        self._timer.start(FRAME_MS)
+
+    @property
+    def model(self) -> Model:
+        """The state of the cluster at the shown moment."""
+        return self.player.model
+
+    @property
+    def _live(self) -> Live:
+        """The history, in a window that has a link."""
+        assert isinstance(self.history, Live)
+        return self.history
+
+    def now_ms(self) -> int:
+        """The time of the cluster, or for a recording, of this computer."""
+        return clock_ms() if self.link is None else self.link.now_ms()
+
+    # Panels, menus and layout.
+
+    def _make_panels(self, lesson: str) -> None:
+        model, wall_ms = self.player.model, self.history.wall_ms
+        self.picture = Picture(model)
+        self.faults = Faults(self, self._simulated)
+        self.promises = Promises(self.player, self._hold_at, self._explain)
+        self.trouble = Banner("trouble")
+        self.database = Table("databases of the nodes")
+        self.nodes = Table("what is known of the nodes")
+        self.logs = Table("logs of the nodes", QHeaderView.ResizeMode.ResizeToContents)
+        self.events = Events(wall_ms)
+        self.frames = Frames(self.history)
+        if lesson:
+            self.guide = LessonBanner(lesson, self.player, self._teach)
+            self.setWindowTitle(self.guide.title)
+        else:
+            self.guide = TourBanner(self._write)
+        self.form = None
+        if self.link is not None:
+            self.form = Form(self.link, self.history.model)
+
+    def _rows(self) -> tuple[Row, ...]:
+        """All actions with a key or in a menu, without those for panels and lessons."""
+        player, faults = self.player, self.faults
+        return (
+            Row("open", FILE, "&Open recording…", "Ctrl+O", self._open),
+            Row("save", FILE, "&Save recording…", "Ctrl+S", self._save),
+            Row("quit", FILE, "&Quit", "Ctrl+Q", self.close),
+            Row("theme", VIEW, "&Light or dark", "Ctrl+T", self._other_theme),
+            Row("bigger", VIEW, "&Bigger text", "Ctrl++; Ctrl+=", lambda: self._resize(1)),
+            Row("smaller", VIEW, "&Smaller text", "Ctrl+-", lambda: self._resize(-1)),
+            Row("whole", VIEW, "&Full screen", "F11", self._use_whole_screen, True),
+            Row("beats", VIEW, "Show &heartbeats", "H", lambda on: self._switch("beats", on), True),
+            Row("motion", VIEW, "&Animation", "", lambda on: self._switch("motion", on), True),
+            Row("layout", VIEW, "&Reset layout", "", lambda: self.docks.reset()),
+            Row("pause", TIME, "&Pause", "Space", self._pause),
+            Row("back", TIME, "One frame &back", "Left", lambda: self._step(-1)),
+            Row("step", TIME, "One frame &forward", "Right; .", lambda: self._step(1)),
+            Row("before", TIME, "P&revious event", "Shift+N", lambda: player.jump(back=True)),
+            Row("next", TIME, "&Next event", "N", player.jump),
+            Row("slower", TIME, "&Slower", "[", lambda: player.change_speed(-1)),
+            Row("faster", TIME, "F&aster", "]", lambda: player.change_speed(1)),
+            Row("slow", TIME, "Nodes in slow &motion", "S", lambda: self._run_nodes_at(SLOW)),
+            Row("still", TIME, "Stop the nodes' &time", "Shift+S", lambda: self._run_nodes_at(0)),
+            Row("first", TIME, "To the be&ginning", "Home", lambda: player.go(0)),
+            Row("live", TIME, "To the &end", "End", player.go_live),
+            Row("power", NODE, "Kill", "K", lambda: faults.offered("power")),
+            Row("split", NODE, "Split off", "P", lambda: faults.offered("split")),
+            Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.offered("stall")),
+            Row("lead", NODE, "Make it leader", "L", lambda: faults.offered("lead")),
+            Row("fault", NODE, "Other faults…", "O", faults.ask),
+            Row("press", "", "Press the button of the chosen node", "T", self._press),
+            Row("menu", "", "The menu of the chosen node", "Menu; Shift+F10", self._menu),
+            Row("heal", "", "End all faults", "B", faults.heal),
+            Row("write", "", "Change the database", "W", self._to_form),
+            Row("tour", HELP, "&Tour", "F2", self._tour),
+            Row("promises", HELP, "Raft's &promises", "F3", self._explain),
+            Row("help", HELP, "&Keys and signs", "F1; ?", self._help),
+        )
+
+    def _make_actions(self) -> None:
+        """Create the actions and menus. In a text field, a single letter is text, and not a key."""
+        self.actions_by_name, self.menus = {}, {title: Menu(title, self) for title in MENUS}
+        for row in self.rows:
+            action = self.actions_by_name[row.name] = QAction(row.text, self)
+            action.setShortcuts(QKeySequence.listFromString(row.keys))
+            if row.is_switch:
+                action.setCheckable(True)
+                action.toggled.connect(row.act)
+            else:
+                action.triggered.connect(lambda _, act=row.act: act())
+            self.addAction(action)
+            if row.menu:
+                self.menus[row.menu].addAction(action)
+        for name in ("beats", "motion"):
+            on = self.preferences.get(name, True)
+            self.actions_by_name[name].setChecked(on)
+            self._switch(name, on)
+        for node in range(1, 10):
+            action = QAction(self)
+            action.setShortcut(QKeySequence(str(node)))
+            action.triggered.connect(lambda _, node=node: self.select(node))
+            self.addAction(action)
+        if self.link is None:
+            others = [self.actions_by_name[name] for name in ("tour", "slow", "still", "press")]
+            for action in (*self.menus[NODE].actions(), *others):
+                action.setEnabled(False)
+        if self._perform is not None:
+            for number, (name, title) in enumerate(LESSONS.items(), 1):
+                action = not_null(self.menus[LESSON].addAction(f"&{number}  {title}"))
+                action.triggered.connect(lambda _, name=name: self._teach(name))
+
+    def _lay_out(self) -> None:
+        menus = QMenuBar()
+        for menu in self.menus.values():
+            menus.addMenu(menu)
+        self.state = QLabel()
+        self.state.setObjectName("big")
+        head = QHBoxLayout()
+        head.setContentsMargins(theme.GAP, theme.GAP, theme.MARGIN, theme.GAP)
+        head.addWidget(menus, 1)
+        head.addWidget(self.state)
+        top = QWidget()  # above the picture: menus, alarms and other important texts
+        above = QVBoxLayout(top)
+        above.setContentsMargins(0, 0, 0, 0)
+        above.setSpacing(0)
+        above.addLayout(head)
+        for one in (self.promises, self.trouble, self.faults, self.guide):
+            above.addWidget(one)
+        self.setMenuWidget(top)
+        self.setCentralWidget(self.picture)
+        databases = QWidget()
+        below = QVBoxLayout(databases)
+        below.setContentsMargins(theme.GAP, 0, 0, 0)
+        self.database.setSizePolicy(QSizePolicy.Policy.Expanding, QSizePolicy.Policy.Maximum)
+        below.addWidget(self.database)
+        if self.form is not None:
+            below.addWidget(self.form)
+        below.addStretch(1)
+        panels = {name: getattr(self, name) for name in ("nodes", "logs", "events", "frames")}
+        panels |= {"database": databases, "timeline": self.timeline}
+        # A lesson always begins with the same panels.
+        is_lesson = isinstance(self.guide, LessonBanner)
+        self.docks = Docks(self, panels, Preferences() if is_lesson else self.preferences)
+        self.menus[VIEW].addSeparator()
+        self.menus[VIEW].addActions(self.docks.actions.values())
+        self.news = QLabel()
+        self.news.setObjectName("big")
+        self.news.setMinimumWidth(1)  # a long text must not make the window wider
+        bar = QStatusBar()
+        bar.setSizeGripEnabled(False)
+        bar.addWidget(self.news, 1)
+        for one in (self.promises.summary, *self.docks.buttons):
+            bar.addPermanentWidget(one)
+        self.setStatusBar(bar)
+
+    def _connect(self) -> None:
+        self.menus[NODE].aboutToShow.connect(lambda: self.faults.entitle(self.actions_by_name))
+        self.picture.picked.connect(self.select)
+        self.picture.menu_wanted.connect(self._menu)
+        self.picture.mark_picked.connect(self._to_frame)
+        if self.link is not None:
+            self.picture.touched.connect(
+                lambda *how: self._simulated and self._simulated.turn(*how)
+            )
+        self.nodes.chosen.connect(lambda _, column: self.select(self.model.node_ids()[column]))
+        self.database.chosen.connect(self._to_cell)
+        self.logs.chosen.connect(self._to_entry)
+        self.events.chosen.connect(self._to_event)
+        self.timeline.lanes.moved.connect(self._hold_at)
+
+    # Colours and sizes.
+
+    def _other_theme(self) -> None:
+        """Switch between light and dark. The theme of the system is not saved as a choice."""
+        theme.apply(theme.LIGHT if theme.look.name == "dark" else theme.DARK)
+        is_usual = theme.look == theme.chosen()
+        self.preferences.put("theme", "" if is_usual else theme.look.name)
+
+    def follow_system(self) -> None:
+        """Use the new theme of the system, unless the user has chosen one."""
+        theme.apply(theme.chosen(self.preferences.get("theme", "")))
+
+    def _scale(self, percent: int) -> None:
+        """Set the size of letters, in percent of the normal size."""
+        self._percent = max(LETTERS_MIN, min(percent, LETTERS_MAX))
+        self.preferences.put("letters", self._percent)
+        font = QApplication.font()
+        font.setPointSizeF(self._points * self._percent / 100)
+        QApplication.setFont(font)
+        theme.apply(theme.look)
+
+    def _resize(self, steps: int) -> None:
+        """Bigger letters, or smaller ones if negative."""
+        self._scale(self._percent + steps * LETTERS_STEP)
+
+    def _use_whole_screen(self, on: bool) -> None:
+        self.showFullScreen() if on else self.showNormal()
+
+    def _switch(self, name: str, on: bool) -> None:
+        self.preferences.put(name, on)
+        setattr(self.picture.moving, name, on)
+
+    # Repeated work.
+
+    def _frame(self) -> None:
+        now_ms = self.now_ms()
+        if self.link is not None:
+            self._take(self.link, now_ms)
+        elif not self._is_read:
+            self._is_read = self.history.read(READ_S)
+        self.player.advance(now_ms)
+        state = self.link.client.subscription.state if self.link and self.player.live else None
+        self.picture.show_moment(self.player.model, self.player.at_ms, state and state.nodes)
+        if clock_ms() >= self._text_due_ms:  # also while the nodes' time stands still
+            self._text_due_ms = clock_ms() + TEXT_MS
+            self._show_texts(now_ms)
+
+    def _take(self, link: Link, now_ms: int) -> None:
+        """Take what the link has heard, and do what is due."""
+        self._live.follow(link, now_ms)
+        for command in link.client.finished():
+            if command.fault is None or command.state != DONE:  # an active fault has its own strip
+                text = f"{command.words}: {command.text}"
+                self._live.note(now_ms, command.node, text)
+        if self._drop is not None:
+            self._drop.tick(now_ms)
+        if self.history.model.alarms and not self._is_alarm_kept:
+            self._keep_alarm(now_ms)
+        if self._status is not None:
+            self._status.tick(self.history.model, now_ms)
+        self.faults.tick(now_ms)
+
+    def _show_texts(self, now_ms: int) -> None:
+        model, player = self.model, self.player
+        ago_s = (self.history.last_ms - player.at_ms) / 1000
+        is_past = player.follows and not player.live
+        self.picture.past = f"{ago_s:.1f} s ago. Press End to go back to now" if is_past else None
+        self.actions_by_name["pause"].setText("&Pause" if player.playing else "&Play")
+        self.state.setText(self._state(model))
+        event = news(model, player.at_ms)
+        self.news.setText(theme.plain(self._line(event) if event else "Nothing has happened yet."))
+        self.news.setToolTip(self.news.text())
+        if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
+            self.trouble.say(escape(self._status.trouble()))
+        if self.form is not None:
+            self.form.setEnabled(player.live)
+            self.form.refresh()
+        self.promises.refresh()
+        self.guide.refresh(now_ms)
+        heads = tables.heads(model)
+        if is_seen(self.database):
+            self.database.show_lines(heads, tables.of_databases(model, player.at_ms))
+        if is_seen(self.nodes):
+            self.nodes.show_lines(heads, tables.of_nodes(model))
+        if is_seen(self.logs) and self.logs.show_lines(*tables.of_logs(model)):
+            self.logs.scrollToItem(self.logs.item(0, self.logs.columnCount() - 1))
+        if is_seen(self.events):
+            self.events.refresh(model)
+        if is_seen(self.frames):
+            self.frames.refresh(player.number)
+        if is_seen(self.timeline):
+            self.timeline.refresh()
+        self.docks.fit()
+
+    def _state(self, model: Model) -> str:
+        """Who leads, and how many nodes are heard."""
+        heard = sum(not self.picture.is_gone(node) for node in model.nodes.values())
+        leader = model.leader()
+        who = "no leader" if leader is None else f"♛ node {leader} leads term {model.term}"
+        state = self.link and self.link.client.subscription.state
+        speed = "" if not state or state.speed == 1 else "  ·  slow motion"
+        if state and not state.speed:
+            speed = "  ·  time is stopped"
+        return f"{who}  ·  {counted(heard, len(model.nodes))} heard{speed}"
+
+    def _line(self, event: Event) -> str:
+        at = clock_time(event.at_ms + self.history.wall_ms)[:-4]
+        return f"{at}  {KINDS[event.kind][0]} {event.text}"
+
+    # Actions of the user.
+
+    def select(self, node: int | None) -> None:
+        """Choose node `node` for the menu Node."""
+        if node is not None and node in self.model.nodes:
+            self.picture.select(node)
+
+    def _menu(self, where: QPoint | None = None) -> None:
+        """Open the menu for the chosen node."""
+        if self.player.live:
+            middle = self.picture.mapToGlobal(self.picture.rect().center())
+            self.menus[NODE].popup(where or middle)
+
+    def _pause(self) -> None:
+        self.player.toggle()
+        self._show_time()
+
+    def _run_nodes_at(self, speed: float) -> None:
+        """Set the speed of the simulated nodes' time. If it has this speed already, go back to
+        normal."""
+        state = self.link and self.link.client.subscription.state
+        if state is None or self._simulated is None:
+            self.complain("Only simulated nodes can be slowed down or stopped.")
+        else:
+            self._simulated.run_at(1 if state.speed == speed else speed)
+
+    def _press(self) -> None:
+        """Press the first button of the chosen node, or else of the leader."""
+        node = self.faults.node
+        seen = None if node is None else self.picture.scene.nodes.get(node)
+        buttons = [part["pin"] for part in seen.parts if part["kind"] == "button"] if seen else []
+        if not buttons:
+            self.complain("This node has no button: choose another one.")
+        for value in (1, 0) if buttons else ():
+            self.picture.touched.emit(node, buttons[0], value)
+
+    def _step(self, frames: int) -> None:
+        self.player.step(frames)
+        self._show_time()
+
+    def _show_time(self) -> None:
+        """Show the timeline when the user goes to the past. A recording shows it anyway."""
+        if self.player.follows and not self.player.live:
+            self.docks.show("timeline")
+
+    def _hold_at(self, at_ms: float) -> None:
+        self.player.go(at_ms)
+        self.player.playing = False
+
+    def _keep_alarm(self, now_ms: int) -> None:
+        """Save a recording of the first alarm, as the history forgets it after ten minutes."""
+        self._is_alarm_kept = True
+        path = self.recordings / time.strftime("raftnow-%Y%m%d-%H%M%S-alarm" + SUFFIX)
+        try:
+            self.recordings.mkdir(parents=True, exist_ok=True)
+            Writer(str(path), self.history.written()).close()
+            text = f"alarm: recorded in {path}"
+        except (OSError, RecordingError) as error:
+            text = f"the alarm could not be recorded: {error}"
+        self._live.note(now_ms, None, text)
+
+    def _open(self) -> None:
+        """Let the user choose a recording, and show it in another window."""
+        path, _ = QFileDialog.getOpenFileName(self, "Open recording", "", RECORDINGS)
+        try:
+            if path:
+                recording = Recording(path)
+                window = self._show_other(os.path.basename(path), replay=Replay(recording))
+                window.closed.connect(recording.close)
+        except RecordingError as error:
+            self.complain(str(error))
+
+    def _save(self) -> None:
+        """Let the user choose a new file, and save the history in it."""
+        never = QFileDialog.Option.DontConfirmOverwrite  # we never overwrite a file
+        path, _ = QFileDialog.getSaveFileName(self, "Save recording", "", RECORDINGS, options=never)
+        try:
+            if path:
+                Writer(path.removesuffix(SUFFIX) + SUFFIX, self.history.written()).close()
+        except RecordingError as error:
+            self.complain(str(error))
+
+    def _say(self, text: str) -> None:
+        """Add a note to the events."""
+        self._live.note(self.now_ms(), None, text)
+
+    def complain(self, text: str) -> None:
+        """Show an error message."""
+        self._tell("raftnow", theme.plain(text))
+
+    def _tell(self, title: str, text: str) -> None:
+        """Show a message. The window goes on behind it, as the nodes do."""
+        box = QMessageBox(self)
+        box.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
+        box.setWindowTitle(title)
+        box.setText(text)
+        box.setModal(False)
+        box.show()
+
+    def _explain(self) -> None:
+        self._tell("Raft's promises", self.promises.table())
+
+    def _help(self) -> None:
+        rows = [f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in sheet(self.rows)]
+        half = -(-len(rows) // 2)  # two columns, for small screens
+        lines = "".join(f"<tr>{''.join(rows[at::half])}</tr>" for at in range(half))
+        # Keep the message box from breaking lines.
+        lines = lines.replace(" ", "&nbsp;").replace("++", "+&#8288;+")
+        self._tell("Keys and signs", f"<table cellpadding='1'>{lines}</table>{SIGNS}")
+
+    def _tour(self) -> None:
+        assert isinstance(self.guide, TourBanner)  # in a lesson, the action is disabled
+        self.preferences.put("tour", True)
+        self.player.go_live()
+        self.guide.begin(self.history.model, self.now_ms(), self._simulated and self.faults)
+        self.guide.next.setFocus()  # to go on with Space
+
+    def _write(self, node: int | None, value: int) -> None:
+        """Set a value, for the tour."""
+        assert self.link is not None
+        self.link.client.set(node, PLACE, value, self.now_ms())
+        self.link.flush()
+
+    def _teach(self, name: str) -> None:
+        """Show the lesson in another window."""
+        assert self._perform is not None
+        self._show_other(name, replay=self._perform(name), lesson=name)
+
+    def _show_other(self, title: str, **options) -> "Window":
+        """Open another window. `options` are those of Window."""
+        options |= {"preferences": self.preferences, "perform": self._perform}
+        window = Window(None, title, **options)
+        window.show()
+        self.others.append(window)
+        return window
+
+    # Clicks that lead to another panel.
+
+    def _to_form(self) -> None:
+        if self.form is not None and self.player.live:
+            self.form.setEnabled(True)  # the next refresh would do it, but keys may arrive earlier
+            self.docks.show("database")
+            (self.form.value if self.form.place.text() else self.form.place).setFocus()
+
+    def _to_cell(self, row: int, column: int) -> None:
+        self.select(self.model.node_ids()[column])
+        places = self.model.places()
+        if 0 <= row < len(places) and self.form is not None and self.form.isEnabled():
+            self.form.fill(places[row])
+
+    def _to_entry(self, row: int, column: int) -> None:
+        if row >= 0:
+            self._show_frames(f"entry:{not_null(self.logs.horizontalHeaderItem(column)).text()}")
+
+    def _to_frame(self, mark: Mark) -> None:
+        self._show_frames(f"src:{mark.src} seq:{mark.seq} term:{mark.term}")
+
+    def _show_frames(self, which: str) -> None:
+        self.docks.show("frames")
+        self.frames.show_only(which, self.player.number)
+
+    def _to_event(self, event: Event) -> None:
+        self._hold_at(event.at_ms)
+        self.docks.show("timeline")
+        self.select(event.node)
+
+    # Event handlers of Qt.
+
+    def event(self, event: QEvent) -> bool:
+        """Space and arrow keys are for the button or table with the focus. Else they move in
+        time."""
+        if isinstance(event, QKeyEvent) and event.type() == QEvent.Type.ShortcutOverride:
+            focus = self.focusWidget()
+            if any(isinstance(focus, kind) and event.key() in own for kind, own in OWN_KEYS):
+                event.accept()
+                return True
+        return super().event(event)
+
+    def dragEnterEvent(self, event: QDragEnterEvent) -> None:
+        if not_null(event.mimeData()).hasUrls():
+            event.acceptProposedAction()
+
+    def dropEvent(self, event: QDropEvent) -> None:
+        """Send the dropped program to all nodes."""
+        assert self._drop is not None  # else the window accepts no drops
+        try:
+            self._drop.take(not_null(event.mimeData()).urls()[0].toLocalFile(), self.history.model)
+        except ValueError as error:
+            self.complain(str(error))
+
+    def closeEvent(self, event: QCloseEvent) -> None:
+        self._timer.stop()
+        self.closed.emit()
+        for other in self.others if self.link is not None else ():
+            other.close()
+        self.docks.save()  # last, so that the layout of this window is kept
+        super().closeEvent(event)
+
+
+SIGNS = (
+    "<p>Square with a crown: the leader. Circle: a follower. Triangle: asks for votes."
+    "<br>Crossed out: silent. The arc around a node shows how long it has heard no leader.</p>"
+    "<p>Each mark is one radio frame, in slow motion. A frame to all nodes fades on its way,"
+    "<br>because nobody knows which nodes received it.</p>"
+)

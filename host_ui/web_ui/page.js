@@ -1,0 +1,281 @@
+// Wires the page: pictures come from a source and are drawn, what a person does is ordered there.
+
+import { compile } from "./compile.js";
+import { packed, unpacked } from "./links.js";
+import { Ring, make, set } from "./topology.js";
+import { Cluster, Demo } from "./source.js";
+import { Wall } from "./wall.js";
+
+const EVENTS_MAX = 200;
+const LINES_MAX = 200;
+const $ = (id) => document.getElementById(id);
+let source, ring, wall;
+let chosen = null; // the node that a person has chosen
+let picture = null; // the last one
+let isHeld = false; // the moment, by a finger
+
+const order = (...words) => source.order(...words);
+
+// The beginning.
+
+const facts = await (await fetch("source.json")).json();
+const asked = new URLSearchParams(location.hash.slice(1)); // by a link
+if (facts.bytes) {
+  $("size").textContent = `This loads ${(facts.bytes / 1e6).toFixed(1)} MB.`;
+  if (asked.has("program")) $("brought").textContent = "The link brought a program. You can read it before it runs.";
+  if (asked.has("lesson")) $("brought").textContent = "The link leads to a lesson.";
+  $("brought").hidden = !$("brought").textContent;
+  $("begin").onclick = () => begin(Demo);
+  $("start").hidden = false;
+  $("begin").focus();
+} else begin(Cluster);
+
+function begin(kind) {
+  $("begin").disabled = true;
+  set($("loaded"), { hidden: !facts.bytes, max: facts.bytes ?? 1 });
+  source = new kind({
+    about,
+    picture: show,
+    loaded: (bytes) => set($("loaded"), { value: bytes }),
+    gone: (why) => {
+      $("loaded").hidden = true;
+      if (picture) trouble(why);
+      else set($("size"), { textContent: why });
+      document.body.classList.add("gone");
+    },
+  });
+}
+
+async function about(told) {
+  $("start").hidden = true;
+  $("cluster").hidden = false;
+  document.title = told.name ? `${told.name} · raftnow` : "raftnow";
+  $("tabs").hidden = !told.examples;
+  ring ??= new Ring($("ring"), order, choose);
+  wall ??= new Wall($("tiles"), $("choices"), order, told.name);
+  if (told.examples && !$("example").length) await teach(told);
+  turn();
+}
+
+// Pictures.
+
+function show(now) {
+  picture = now;
+  document.body.classList.remove("gone");
+  set($("title"), { textContent: now.title });
+  trouble(now.trouble);
+  document.body.classList.toggle("past", !now.time.live && !now.lesson);
+  if (location.hash === "#wall") wall.show(now.places);
+  else ring.show(now, chosen);
+  showChosen(now);
+  showTime(now.time);
+  showLesson(now.lesson);
+  showPlaces(now.places);
+  if (now.is_new) $("events").replaceChildren();
+  log($("events"), now.events.map(([ms, kind, text]) => event(ms, kind, text)), EVENTS_MAX);
+  for (const [kind, text] of now.said) {
+    set($("outcome"), { textContent: text, className: kind });
+    wall.say(kind, text);
+  }
+  log($("printed"), (now.printed ?? []).map((line) => `${line}\n`), LINES_MAX);
+}
+
+function trouble(why) {
+  set($("trouble"), { textContent: why, hidden: !why });
+}
+
+function event(ms, kind, text) {
+  const at = make("button", { textContent: `${(ms / 1000).toFixed(1)} s`, title: "Show this moment" });
+  at.onclick = () => order("go", ms);
+  return make("li", { className: kind }, at, " ", text);
+}
+
+/** Put `lines` below the others, of which the oldest go, and keep the end in view. */
+function log(list, lines, most) {
+  if (!lines.length) return;
+  const isAtEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 40;
+  list.append(...lines);
+  while (list.childNodes.length > most) list.firstChild.remove();
+  if (isAtEnd) list.scrollTop = list.scrollHeight;
+}
+
+/** Rebuild what is in `element` if it is about something else than before. */
+function renew(element, about, build) {
+  const known = JSON.stringify(about);
+  if (element.known === known) return;
+  element.known = known;
+  const focused = [...element.querySelectorAll("button")].indexOf(document.activeElement);
+  element.replaceChildren(...build());
+  element.querySelectorAll("button")[focused]?.focus();
+}
+
+function choose(node) {
+  chosen = chosen === node ? null : node;
+  $("knobs").replaceChildren(...(chosen === null ? [] : [ring.nodes.get(chosen).knobs]));
+  showChosen(picture);
+}
+
+function showChosen({ nodes, groups, time }) {
+  const seen = nodes.find((node) => node.node_id === chosen);
+  const facts = [seen?.node_id, seen?.offers, seen?.word, seen?.term, seen?.complaint, groups.length, time.live];
+  renew($("chosen"), facts, () => {
+    const heal = make("button", { textContent: "End all faults", onclick: () => order("fault", "heal") });
+    const healing = groups.length && time.live ? [heal] : [];
+    const hint = nodes.some((node) => node.offers.length) ? "Choose a node: kill it, split it off…" : "";
+    if (!seen) return [make("span", { textContent: hint }), ...healing];
+    const what = [`Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.complaint];
+    const buttons = seen.offers.map(([textContent, words]) =>
+      make("button", { textContent, onclick: () => order("fault", words) }),
+    );
+    return [make("span", { textContent: what.filter(Boolean).join(" · ") }), ...buttons, ...healing];
+  });
+}
+
+// Time.
+
+function showTime(time) {
+  set($("toggle"), { textContent: time.playing ? "Pause" : "Play" });
+  set($("live"), { disabled: time.live });
+  set($("speed"), { textContent: time.speed_text });
+  if (!isHeld) {
+    set($("moment"), { max: Math.round(time.last_ms) });
+    $("moment").valueAsNumber = time.at_ms;
+  }
+  set($("moment"), { ariaValueText: time.live ? "now" : `${((time.last_ms - time.at_ms) / 1000).toFixed(1)} s ago` });
+}
+
+$("toggle").onclick = () => order("toggle");
+$("live").onclick = () => order("live");
+$("slower").onclick = () => order("speed", -1);
+$("faster").onclick = () => order("speed", 1);
+$("moment").onpointerdown = () => (isHeld = true);
+$("moment").onpointerup = $("moment").onpointercancel = () => (isHeld = false);
+$("moment").oninput = () => order("go", $("moment").valueAsNumber);
+
+// Values.
+
+function showPlaces(places) {
+  renew($("places"), places, () =>
+    places.map(([place, value, others]) => {
+      const change = make("button", { ariaLabel: `${place}: ${value}. Change it` });
+      change.append(make("span", { textContent: place }), make("b", { textContent: value }));
+      if (others.length) change.append(make("small", { textContent: `not yet on ${others.join(", ")}` }));
+      change.onclick = () => {
+        $("place").value = place;
+        $("value").value = value;
+        $("value").select();
+      };
+      return make("li", {}, change);
+    }),
+  );
+}
+
+$("change").onsubmit = (event) => {
+  event.preventDefault();
+  order("set", $("place").value, $("value").value);
+};
+
+// Programs and lessons: in this browser only. A real cluster takes none from a page.
+
+async function teach({ examples, lessons }) {
+  const text = $("source");
+  $("example").append(...Object.keys(examples).map((name) => make("option", { textContent: name })));
+  $("example").onchange = () => {
+    text.value = examples[$("example").value];
+    keep();
+  };
+  const keep = () => {
+    $("stranger").hidden = true;
+    localStorage.setItem("program", text.value);
+  };
+  text.oninput = keep;
+  text.onkeydown = indent;
+  text.value = localStorage.getItem("program") ?? Object.values(examples)[0];
+  $("run").onclick = async () => {
+    keep();
+    $("printed").replaceChildren();
+    // The simulated nodes run CPython, which accepts more than a board does.
+    const app = text.value;
+    const [mpy, said] = await compile("app.py", app, ["-O0", "-s", "app.py"]);
+    if (mpy) order("run", app);
+    else {
+      const line = said.match(/, line \d+/)?.[0] ?? "";
+      $("printed").textContent = `app.py${line}: ${said.trim().split("\n").pop()}`;
+    }
+  };
+  $("share").onclick = async () => {
+    const link = new URL(`#program=${await packed(text.value)}`, location);
+    await navigator.clipboard.writeText(link);
+    $("share").textContent = "Copied";
+    setTimeout(() => ($("share").textContent = "Copy a link to it"), 2000);
+  };
+  $("stories").append(
+    ...Object.entries(lessons).map(([name, textContent]) =>
+      make("li", {}, make("button", { textContent, onclick: () => order("lesson", name) })),
+    ),
+  );
+  if (asked.has("program")) {
+    text.value = await unpacked(asked.get("program"));
+    $("stranger").hidden = false;
+    choosePanel("program");
+  } else if (asked.has("lesson")) order("lesson", asked.get("lesson"));
+}
+
+/** A new line begins where the last one did: there are few spaces on a phone. */
+function indent(event) {
+  if (event.key !== "Enter") return;
+  const text = event.target;
+  const line = text.value.slice(0, text.selectionStart).split("\n").pop();
+  const more = /:\s*$/.test(line) ? "    " : "";
+  event.preventDefault();
+  document.execCommand("insertText", false, `\n${line.match(/^ */)[0]}${more}`); // can be undone
+}
+
+function showLesson(lesson) {
+  $("lesson").hidden = !lesson;
+  const isNew = lesson && $("lesson-title").textContent !== lesson.title;
+  set($("lesson-title"), { textContent: lesson?.title ?? "" });
+  if (!lesson) return;
+  set($("lesson-text"), { textContent: lesson.answer + lesson.text });
+  $("yes").hidden = $("no").hidden = !lesson.asks;
+  $("following").hidden = lesson.asks || !lesson.following;
+  $("following").onclick = () => order("lesson", lesson.following);
+  if (isNew) $("yes").focus(); // on a phone, it is far away
+}
+
+$("yes").onclick = () => order("guess", "Yes");
+$("no").onclick = () => order("guess", "No");
+$("leave").onclick = () => order("live");
+
+// What is seen of the page.
+
+const tabs = [...document.querySelectorAll("[role=tab]")];
+
+function choosePanel(name) {
+  for (const tab of tabs) {
+    const isIt = tab.getAttribute("aria-controls") === name;
+    tab.ariaSelected = String(isIt);
+    tab.tabIndex = isIt ? 0 : -1;
+    $(tab.getAttribute("aria-controls")).hidden = !isIt;
+  }
+}
+
+for (const tab of tabs) {
+  tab.onclick = () => choosePanel(tab.getAttribute("aria-controls"));
+  tab.onkeydown = ({ key }) => {
+    const step = { ArrowRight: 1, ArrowLeft: -1 }[key];
+    const seen = tabs.filter((one) => !one.hidden);
+    const next = step && seen.at((seen.indexOf(tab) + step) % seen.length);
+    next?.click();
+    next?.focus();
+  };
+}
+choosePanel("values");
+
+function turn() {
+  const isWall = location.hash === "#wall";
+  document.body.classList.toggle("wall", isWall);
+  $("wall").hidden = !isWall;
+  $("picture").hidden = $("side").hidden = isWall;
+}
+window.onhashchange = turn;

@@ -1,0 +1,134 @@
+"""Takes the pictures of the window in docs/. It uses the window and the demo like a person."""
+
+import contextlib
+import pathlib
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtTest import QTest
+from PyQt6.QtWidgets import QApplication
+
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.viewer import qt, theme
+from raftnow.host_ui.viewer.tour_banner import TourBanner
+from raftnow.host_ui.viewer.window import Window
+from raftnow.tools.build import DATA, ROOT
+from raftnow.tools.demo.demo import Demo
+
+FOLDER = ROOT / "docs" / "screenshots"
+SIZE = 1366, 768  # of a small laptop
+HOUSE = ROOT / "examples" / "house.py"
+WAIT_MS = 20000
+
+
+class PictureError(Exception):
+    """A picture could not be taken; the text says why."""
+
+
+def take(folder: pathlib.Path) -> None:
+    """Save all pictures in `folder`. Raises PictureError."""
+    with window_of() as (_, window):
+        write(window, 2, 34)
+        photograph(window, folder / "demo.png")
+        a_leader_dies(window)
+        photograph(window, folder / "leader-died.png")
+        the_radio_is_cut(window)
+        photograph(window, folder / "split.png")
+    with window_of(app=HOUSE) as (_, window):
+        write(window, "door", "open")
+        write(window, "goal", 21)
+        wait(lambda: len(window.model.places()) == 12, "all rooms")
+        photograph(window, folder / "map.png")
+
+
+@contextlib.contextmanager
+def window_of(look=theme.DARK, size=SIZE, app=None):
+    """Run a demo with the program `app`, and its window, during this `with` block. Begins when
+    there is a leader."""
+    application = qt.application() if QApplication.instance() else QApplication(["raftnow demo"])
+    application.setStyle("Fusion")
+    program = {app.stem: app.read_bytes()} if app else {}
+    with Demo(program=program, file=DATA / "screenshots" / "cluster.toml") as demo:
+        with Link.to(demo.cluster) as link:
+            window = Window(link, "raftnow demo", look)
+            assert isinstance(window.guide, TourBanner)
+            window.guide.stop()
+            window.resize(*size)
+            window.show()
+            window.activateWindow()
+            wait(lambda: window.model.leader() is not None, "a leader")
+            wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
+            yield demo, window
+            window.close()
+
+
+def photograph(window, path):
+    """Save a picture of the window, when it shows the newest state."""
+    painted = window.picture.painted  # on a busy computer, texts appear a little later
+    wait(lambda: window.picture.painted > painted + 15, "the newest state")
+    pause(700)
+    if not window.grab().save(str(path)):
+        raise PictureError("could not save %s" % path)
+
+
+def pause(ms: int) -> None:
+    """Let the window run for `ms`."""
+    # PyQt's stubs declare all static functions of QTest as methods.
+    QTest.qWait(ms)  # pyright: ignore[reportCallIssue]
+
+
+def wait(condition, what):
+    """Let the window run until `condition()`."""
+    for _ in range(WAIT_MS // 20):
+        if condition():
+            return
+        pause(20)
+    raise PictureError("the demo took too long: waited for %s. Try again" % what)
+
+
+def write(window, place, value):
+    """Type a change into the form, for a follower, and wait until all nodes show it."""
+    form, model = window.form, window.model
+    heard = [node for node in model.node_ids() if not window.picture.is_gone(model.nodes[node])]
+    follower = next(node for node in heard if node != model.leader())
+    for field, text in ((form.node, follower), (form.place, place), (form.value, value)):
+        QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
+        field.clear()
+        QTest.keyClicks(field, str(text))  # pyright: ignore[reportCallIssue]
+    QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
+    wait(lambda: form.command.finished, "the outcome")
+    if form.again.isVisible():
+        form.again.click()
+        wait(lambda: form.command.finished, "the second outcome")
+    if form.command.state != "committed":
+        raise PictureError(form.command.text)
+    columns = [model.node_ids().index(node) for node in heard]
+    wait(lambda: {shown(window, place)[at] for at in columns} == {str(value)}, "all columns")
+    pause(1200)
+
+
+def a_leader_dies(window):
+    """Switch off the leader, wait for the next one, and write again."""
+    leader = window.model.leader()
+    window.faults.order(f"kill {leader}")
+    wait(lambda: window.model.leader() not in (None, leader), "the next leader")
+    write(window, 0, 7)
+
+
+def the_radio_is_cut(window):
+    """Switch the node on again, then cut the radio, with the leader in the smaller group."""
+    model = window.model
+    dead = next(node_id for node_id, node in model.nodes.items() if window.picture.is_gone(node))
+    window.faults.order(f"start {dead}")
+    wait(lambda: model.nodes[dead].role_name == "follower", "the dead node")
+    leader = model.leader()
+    few = [leader, next(node_id for node_id in model.node_ids() if node_id != leader)]
+    window.faults.part([few, [node_id for node_id in model.node_ids() if node_id not in few]])
+    wait(lambda: model.leader() not in (None, leader), "the next leader")
+
+
+def shown(window, place):
+    """The texts in the table for one place of the database, node by node."""
+    places = window.model.places()
+    row = places.index(place) if place in places else -1
+    items = [window.database.item(row, column) for column in range(len(window.model.nodes))]
+    return [item and item.text() for item in items]

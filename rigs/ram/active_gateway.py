@@ -1,0 +1,64 @@
+"""Measures how much heap the connection to a home's broker needs, in the official MicroPython: on
+each node (firmware.gateway.gateway), and on the node that is connected."""
+
+import gc
+import json
+import sys
+
+from raftnow.firmware.radio.neighbours import Neighbours
+from raftnow.firmware.replica import Replica
+from raftnow.raft.core import Raft
+from raftnow.raft.database import Database, set_command
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import VOTER
+from raftnow.raft.settings import Settings
+
+sys.modules.update({"socket": None, "select": None})  # only a chip has them
+_NODES = 5
+_PLACES = 20
+_TURNS = 2000
+
+
+def used():
+    gc.collect()
+    return gc.mem_alloc()
+
+
+class Broker:
+    """Accepts the connection, and answers each ping."""
+
+    def __init__(self):
+        self._said = b"\x20\3\0\0\0"
+
+    def write(self, data):
+        if data[-2:] == b"\xc0\0":
+            self._said += b"\xd0\0"
+        return len(data)
+
+    def read(self):
+        said, self._said = self._said, b""
+        return said
+
+
+now_ms = 0
+machine = Database()
+members = Configuration([(me, 1, VOTER, me) for me in range(1, _NODES + 1)])
+raft = Raft(1, 1, members, machine, Settings(), lambda n: 0)
+replica = Replica(raft, machine, lambda: now_ms, lambda: None)
+neighbours = Neighbours()
+for n in range(_PLACES):
+    machine.apply(set_command("place %d" % n, n))
+before = used()
+from raftnow.firmware.gateway import gateway  # noqa: E402
+
+settings = gateway.Settings({"wifi": "Home", "broker": "10.0.0.5"}, "demo")
+part = gateway.Gateway(replica, None, neighbours, settings, None)
+each = used() - before
+from raftnow.firmware.gateway.entities import Home  # noqa: E402
+
+home = Home(replica, neighbours, settings, Broker(), gateway.Writer(replica))
+for _ in range(_TURNS):
+    now_ms += 10
+    home.turn(now_ms)
+assert home.is_served
+print(json.dumps({"gateway_bytes": each, "serving_bytes": used() - before}))

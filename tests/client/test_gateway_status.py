@@ -1,0 +1,48 @@
+"""What a person reads about the node that serves the home's broker."""
+
+import pytest
+
+from raftnow.firmware.gateway.gateway import (
+    FAILED,
+    FAR_CHANNEL,
+    NEEDED,
+    NO_BROKER,
+    NO_ROUTER,
+    REFUSED,
+    SERVES,
+    TRIES,
+)
+from raftnow.host_ui.client import gateway_status
+from raftnow.host_ui.client.cluster import Cluster
+
+KNOWN = Cluster("demo", b"0" * 32, [1], home={"wifi": "Home", "broker": "10.0.0.5", "user": "me"})
+
+
+def test_which_node_serves_the_broker_and_since_when():
+    described = gateway_status.described(KNOWN, (3, 6, SERVES, 3723))
+    assert described["what"] is None
+    text = "node 3 serves the broker at 10.0.0.5, on channel 6, since 1:02:03"
+    assert gateway_status.line(described) == text
+    assert gateway_status.described(KNOWN, None) is None
+
+
+@pytest.mark.parametrize(
+    ("kind", "number", "what"),
+    [
+        (NO_ROUTER, 201, "finds the Wi-Fi Home"),
+        (NO_ROUTER, 202, "refuses the password of the Wi-Fi Home"),
+        (NO_ROUTER, 5, "refuses the nodes: Wi-Fi's reason 5"),
+        (NEEDED, 0, "the majority cannot spare it"),
+        (FAR_CHANNEL, 11, "on channel 11"),
+        (NO_BROKER, 0, "10.0.0.5 does not answer"),
+        (REFUSED, 0x87, "refuses the user 'me'"),
+        (REFUSED, 0x8E, "another cluster with the same name"),
+        (REFUSED, 0x97, "code 151"),
+        (FAILED, 0, "node 3 cannot"),
+        (TRIES, 0, "yet"),
+        (99, 0, "node 3 cannot"),
+    ],
+)
+def test_what_is_wrong_and_what_to_do(kind, number, what):
+    described = gateway_status.described(KNOWN, (3, 6, kind, number))
+    assert what in described["what"] and described["do"]

@@ -1,0 +1,291 @@
+"""The judge: for each promise, frames that break it, and frames that nearly do."""
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.client import HeardFrame, in_clear
+from raftnow.host_ui.model import trace_checker
+from raftnow.host_ui.model.alarms import PROPERTIES
+from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.model.trace_checker import Judge
+from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.database import set_command
+from raftnow.raft.message import (
+    ACK,
+    APPEND,
+    CATCH_UP,
+    COMMAND,
+    COMMITTED,
+    FIRST_PC,
+    FOLLOWER,
+    GRANTED,
+    LEADER,
+    LINEARIZABLE,
+    NOOP,
+    OUTCOME,
+    POLL,
+    PRE,
+    STATUS,
+    VOTE,
+    VOTE_REQUEST,
+)
+from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.tools.cli.main import app
+from raftnow.tools.sim import campaign, checks
+from tests.portable.network import told
+from tests.random_recording import CLUSTER, KEY
+
+PC = FIRST_PC
+
+
+class Story:
+    """Frames as a collector would hear them: `frames` are (src, type, term, fields)."""
+
+    def __init__(self, frames=()):
+        self.now_ms = 1000
+        self._codecs = {}
+        self.heard = [self.says(*frame[:3], **frame[3]) for frame in frames]
+
+    def says(self, src, kind, term, /, **fields):
+        """A frame of node `src`; `lost`: how many before it were not heard."""
+        self.now_ms += 10
+        who = src, fields.pop("incarnation", 1)
+        keys = KeyRing(KEY)
+        codec = self._codecs.setdefault(who, Codec(cluster_hash(CLUSTER), keys, *who, 1))
+        boot = fields.pop("boot", codec.epoch)
+        if boot != codec.epoch:
+            codec.epoch, codec.seq = boot, 0
+        codec.seq = fields.pop("seq", codec.seq + 1 + fields.pop("lost", 0)) - 1
+        codec.count = codec.seq & 0xFF
+        message = told(kind, src, term, **fields)
+        frame = bytearray(FRAME_MAX)
+        length = codec.encode(message, frame)
+        clear = in_clear(keys, bytes(frame[:length]))
+        return HeardFrame(self.now_ms, clear, message, None, ours=src >= PC)
+
+
+def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
+    place = {"prev_index": prev, "prev_term": prev_term, "commit_index": commit}
+    entries = [entry if isinstance(entry, tuple) else (entry, NOOP, b"") for entry in entries]
+    return src, APPEND, term, {**place, "entries": entries, **fields}
+
+
+def votes(src, term, candidate, **fields):
+    given = {"dst": candidate, "dst_incarnation": 1, "flags": GRANTED}
+    return src, VOTE, term, {**given, **fields}
+
+
+def applied(src, term, index, digest, **fields):
+    return src, ACK, term, {"applied_index": index, "digest": digest, **fields}
+
+
+def status(src, term, index=0, **fields):
+    given = {"dst": PC, "applied_index": index, "digest": index, "commit_index": index}
+    return src, STATUS, term, {**given, "role": FOLLOWER, **fields}
+
+
+TOLD = (1, OUTCOME, 3, {"dst": PC, "code": COMMITTED, "index": 5, "entry_term": 3})
+ASKS = (PC, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
+SET = (3, COMMAND, b"set it to 1")
+OTHER = (3, COMMAND, b"set it to 2")
+
+# (promise, frames of which the last one breaks it, frames that nearly do)
+STORIES = {
+    "two leaders": (
+        trace_checker.ELECTION,
+        [appends(1, 3), appends(2, 3)],
+        [appends(1, 3), appends(2, 4), appends(1, 3)],
+    ),
+    "a leader, according to its STATUS": (
+        trace_checker.ELECTION,
+        [appends(1, 3), status(2, 3, role=LEADER)],
+        [appends(1, 3), status(2, 3, role=FOLLOWER)],
+    ),
+    "two votes": (
+        trace_checker.VOTES,
+        [votes(3, 3, 1), votes(3, 3, 2)],
+        [
+            votes(3, 3, 1),
+            votes(3, 3, 1),
+            votes(3, 3, 2, flags=GRANTED | PRE),
+            votes(3, 3, 2, flags=0),
+            votes(3, 4, 2),
+            votes(3, 4, 1, incarnation=2),  # the same id after its flash was erased: another node
+        ],
+    ),
+    "a candidate also votes for another node": (
+        trace_checker.VOTES,
+        [(3, VOTE_REQUEST, 3, {}), votes(3, 3, 1)],
+        [(3, VOTE_REQUEST, 3, {"flags": PRE}), votes(3, 3, 1)],
+    ),
+    "two votes, with a restart between them": (
+        trace_checker.VOTES,
+        [votes(3, 3, 1), votes(3, 3, 2, boot=2)],
+        [votes(3, 3, 1), votes(3, 4, 2, boot=2)],
+    ),
+    "a forgotten vote": (
+        trace_checker.VOTES,
+        [votes(3, 3, 1), status(3, 3, vote=0, boot=2)],
+        [votes(3, 3, 1, seq=9), status(3, 3, vote=0, seq=8), status(3, 3, vote=1, boot=2)],
+    ),
+    "a leader replaces its entry": (
+        trace_checker.APPEND_ONLY,
+        [appends(1, 3, 0, 0, [2]), appends(1, 3, 1, 3)],
+        [appends(1, 3, 0, 0, [2]), appends(1, 3, 1, 2), appends(2, 4, 0, 0, [4])],
+    ),
+    "two entries of one term": (
+        trace_checker.MATCHING,
+        [
+            appends(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 2, "entries": [OTHER]}),
+        ],
+        [
+            appends(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 5, "prev_term": 3, "entries": [OTHER]}),
+        ],
+    ),
+    "the same entry after two different ones": (
+        trace_checker.MATCHING,
+        [
+            appends(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 1, "entries": [SET]}),
+        ],
+        [
+            appends(1, 3, 4, 2, [SET]),
+            (2, CATCH_UP, 4, {"prev_index": 4, "prev_term": 2, "entries": [SET]}),
+        ],
+    ),
+    "an old entry is committed by counting copies": (
+        trace_checker.COMMIT_RULE,
+        [appends(1, 4, 0, 0, [2, 3, 4], 1), appends(1, 4, 3, 4, commit=2)],
+        [appends(1, 4, 0, 0, [2, 3, 4], 2), appends(1, 4, 3, 4, commit=3)],
+    ),
+    "a leader lacks a committed entry": (
+        trace_checker.COMPLETENESS,
+        [appends(1, 3, 0, 0, [3, 3], 2), appends(2, 4, 0, 0, [3, 4])],
+        [appends(1, 3, 0, 0, [3, 3], 1), appends(2, 4, 0, 0, [3, 4])],
+    ),
+    "an old leader commits a replaced entry": (
+        trace_checker.MACHINES,
+        [
+            appends(1, 2, 0, 0, [2, 2]),
+            appends(2, 3, 0, 0, [2, 3], 2),
+            appends(1, 2, 2, 2, commit=2),
+        ],
+        [
+            appends(1, 2, 0, 0, [2, 2]),
+            appends(2, 3, 0, 0, [2, 3], 2),
+            appends(1, 2, 2, 2, commit=1),
+        ],
+    ),
+    "two databases": (
+        trace_checker.MACHINES,
+        [applied(1, 3, 8, 5), applied(2, 3, 8, 6)],
+        [applied(1, 3, 8, 5), applied(2, 3, 9, 6), applied(2, 3, 9, 6)],
+    ),
+    "a term goes down": (
+        trace_checker.MONOTONY,
+        [applied(1, 3, 0, 0), applied(1, 2, 0, 0, boot=2)],
+        [
+            applied(1, 3, 0, 0, seq=9),
+            applied(1, 2, 0, 0, seq=8),
+            applied(1, 1, 0, 0, incarnation=2),
+        ],
+    ),
+    "an old read": (
+        trace_checker.READS,
+        [TOLD, ASKS, status(2, 3, 4, request=7)],
+        [ASKS, TOLD, ASKS, status(2, 3, 4, request=7), status(3, 3, 4, request=8)],
+    ),
+    "a confirmed entry is replaced": (
+        trace_checker.DURABILITY,
+        [appends(2, 4, 4, 3, [4], 5), TOLD],
+        [appends(2, 4, 4, 3, [3, 4], 6), TOLD],
+    ),
+}
+
+
+def taken(heard):
+    """(the Judge that took the frames of `story`, the alarms of each frame)."""
+    judging = Judge()
+    return judging, [list(judging.take(one)) for one in heard]
+
+
+@pytest.mark.parametrize("story", STORIES)
+def test_a_broken_promise_is_an_alarm_at_once(story):
+    name, breaking, _ = STORIES[story]
+    judging, alarms = taken(Story(breaking).heard)
+    assert not any(alarms[:-1]) and [alarm.property for alarm in alarms[-1]] == [name]
+    alarm = alarms[-1][0]
+    assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
+    assert alarm.at_ms == 1000 + 10 * len(breaking) > alarm.one.source.at_ms
+    assert judging.broken == {name: alarm.text}
+
+
+@pytest.mark.parametrize("story", STORIES)
+def test_frames_that_nearly_break_a_promise_are_no_alarm(story):
+    _, alarms = taken(Story(STORIES[story][2]).heard)
+    assert not any(alarms)
+
+
+def test_there_is_a_story_for_each_promise():
+    assert {name for name, _, _ in STORIES.values()} == set(PROPERTIES)
+
+
+def test_the_simulator_has_the_same_names():
+    """It does not need the commit rule, as it sees which nodes have an entry on flash."""
+    for name in set(PROPERTIES) - {trace_checker.COMMIT_RULE}:
+        assert "\n    %s  " % name in checks.__doc__, name
+
+
+def test_an_alarm_is_raised_once():
+    story = [appends(1, 3), appends(2, 3)]
+    _, alarms = taken(Story(story * 3).heard)
+    assert sum(map(len, alarms)) == 1
+
+
+def test_recorded_frames_that_are_sent_again_change_nothing():
+    story = Story([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
+    _, alarms = taken(story.heard * 2)
+    assert not any(alarms)
+
+
+@pytest.mark.parametrize("seed, until_ms", [(125, 3000), (126, 5000), (7, 4000)])
+def test_faults_alone_cause_no_alarm(seed, until_ms):
+    """All frames of a run of the simulator, with losses, recorded frames, restarts and changes of
+    members. In run 126, a client once got a wrong term for the entry that opened its session."""
+    world, _ = campaign.prepare(seed)
+    config = next(iter(world.nodes.values())).config
+    codec = Codec(cluster_hash(config.cluster), KeyRing(config.key), 0, 0)
+    judging = Judge()
+
+    def hear(frame):
+        judging.take(HeardFrame.by(codec, world.now_us // 1000, frame))
+
+    world.on_frame = hear
+    world.run_until(until_ms)
+    assert judging.frames > 100 and not judging.alarms
+
+
+@pytest.mark.parametrize("story", ("two leaders", "an old read"))
+def test_a_recording_is_judged_when_it_is_opened(story, tmp_path):
+    """Exit code 1 and both sides of the contradiction, or exit code 0."""
+    name, breaking, near = STORIES[story]
+    for frames, code in ((breaking, 1), (near, 0)):
+        path = tmp_path / ("%d.raftlog" % code)
+        live = Live(CLUSTER, 1000)
+        live.take(Story(frames).heard)
+        live.record(path).close()
+        result = CliRunner().invoke(app, ["judge", str(path)])
+        assert result.exit_code == code, result.output
+        assert ("✘ %s: node " % name in result.stdout) == ("✔ %s " % name not in result.stdout)
+
+
+def test_entries_that_contradict_each_other_are_shown_as_text():
+    """The text has the names of places. The bytes show the rest."""
+    one, other = (set_command("lamp", value) for value in ("on", "off"))
+    story = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
+    judging = Judge()
+    alarms = [alarm for heard in Story(story).heard for alarm in judging.take(heard)]
+    alarm = next(alarm for alarm in alarms if alarm.property == trace_checker.MATCHING)
+    assert 'set "lamp" to "on" (' in alarm.one.text and 'to "off" (' in alarm.other.text

@@ -1,0 +1,73 @@
+"""The window shows an alarm if a promise of Raft is broken, and only then."""
+# ruff: noqa: F811
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QLabel, QToolTip
+
+from raftnow.raft.database import set_command
+from raftnow.raft.message import COMMAND
+from tests.demo_cluster import DemoCluster
+from tests.model.test_trace_checker import Story, appends, applied
+from tests.viewer.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401
+
+
+def hears(window, frames):
+    """The window hears `frames`, with the time of now."""
+    story = Story()
+    story.now_ms = window.history.last_ms
+    window.history.take([story.says(*frame[:3], **frame[3]) for frame in frames])
+    window.promises.refresh()
+
+
+def test_a_missed_frame_is_no_alarm(window):
+    hears(window, [appends(6, 90), appends(6, 90, lost=1)])
+    assert "promises hold" in window.promises.summary.text() and window.promises.isHidden()
+
+
+def test_each_alarm_shows_both_sides_until_it_is_closed(window, qtbot, tmp_path):
+    window.recordings = tmp_path
+    hears(window, [appends(6, 90), appends(7, 90), applied(8, 90, 9, 1), applied(9, 90, 9, 2)])
+    promises = window.promises
+    show, close = promises.buttons.values()
+    text = promises.label.text()
+    assert promises.isVisible() and "node 6 leads term 90, and node 7 leads term 90" in text
+    assert "node 6</b>" in text and "node 7</b>" in text
+    show.click()
+    assert not window.player.live and not window.player.playing
+    window.player.go_live()
+    close.click()
+    assert "node 8 has database" in promises.label.text()
+    close.click()
+    assert promises.isHidden() and "broken: election safety" in promises.summary.text()
+    promises.summary.click()
+    assert "node 7 leads term 90" in boxes(window)[0]
+    assert "a confirmed change is never lost" in boxes(window)[0]
+
+
+def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
+    """Else Qt would load pictures, from files or from other computers."""
+    evil = '<img src="//elsewhere/x.png">'
+    with DemoCluster(threaded=True) as cluster:
+        one = open_window(cluster.port, cluster.key)
+        one.recordings = tmp_path
+        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
+        fill(one, 3, "lamp", evil)
+        one.form.submit()
+        qtbot.waitUntil(lambda: "<img" in column(one, 0).get("lamp", ""))
+        one.complain(f"there is no {evil}")
+        contents = [set_command("lamp", evil + end) for end in "ab"]
+        hears(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
+        for _ in range(2):  # what came before the entries
+            one.promises.buttons["Close"].click()
+        labels = [label for label in one.findChildren(QLabel) if "elsewhere" in label.text()]
+        texts = [label.text() for label in labels] + [one.database.item(5, 0).toolTip()]
+        one.docks.show("events")
+        qtbot.waitUntil(lambda: any("<img" in event.text for event in one.events.model.rows))
+        row = ["<img" in event.text for event in one.events.model.rows].index(True)
+        texts.append(one.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
+        one.model.nodes[1].program = evil
+        qtbot.mouseMove(one.picture, one.picture._points[1].toPoint())
+        texts.append(QToolTip.text())
+        assert boxes(one) and {one.form.outcome, one.promises.label} <= set(labels)
+        for text in texts:
+            assert "&lt;img" in text and "<img" not in text

@@ -1,0 +1,119 @@
+"""Every key in the list changes what its line says."""
+
+from PyQt6.QtGui import QKeySequence
+from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
+
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.keys import PANELS
+from tests.viewer import test_faults
+from tests.viewer.test_faults import acts
+from tests.viewer.test_viewer import boxes, cluster, open_window  # noqa: F401
+
+
+def at(window):
+    return window.player.at_ms, window.player.number, window.player.live
+
+
+# {name of the action: the state that it changes}
+CHANGES = {
+    "open": lambda w: w.asked,
+    "save": lambda w: w.asked,
+    "theme": lambda w: theme.look.name,
+    "bigger": lambda w: w._percent,
+    "smaller": lambda w: w._percent,
+    "whole": lambda w: w.isFullScreen(),
+    "beats": lambda w: w.picture.moving.beats,
+    "pause": lambda w: w.player.playing,
+    **dict.fromkeys(("back", "step", "before", "next", "first", "live"), at),
+    "slower": lambda w: w.player.speed_text,
+    "faster": lambda w: w.player.speed_text,
+    "menu": lambda w: QApplication.activePopupWidget() is not None,
+    **dict.fromkeys(("power", "split", "stall", "lead", "heal"), acts),
+    "fault": lambda w: any(one.isVisible() for one in w.findChildren(QDialog)),
+    "write": lambda w: w.focusWidget().accessibleName(),
+    **dict.fromkeys(("promises", "slow", "still", "press"), boxes),
+    "help": boxes,
+    "tour": lambda w: w.guide.isVisible(),
+    "quit": lambda w: w.isVisible(),
+    **{name: lambda w, name=name: w.docks.docks[name].isVisible() for name, *_ in PANELS},
+}
+
+
+def prepare(window, name):
+    """Prepare the window, so that the action `name` changes something."""
+    popup = QApplication.activePopupWidget()
+    if popup is not None:
+        popup.close()
+    for box in window.findChildren(QDialog):
+        box.close()
+    window.guide.stop()
+    window.player.go_live()
+    window.player.change_speed(-100 if name == "faster" else 100 if name == "slower" else 0)
+    if name in {"back", "step", "next", "before", "live"}:
+        window.history.note(window.now_ms(), None, "an event behind it")
+        window.player.go((window.history.first_ms + window.history.last_ms) / 2)
+        window.player.playing = False
+    QApplication.processEvents()  # the closed panel gives its room back
+    window.activateWindow()
+    window.picture.setFocus()
+
+
+def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, monkeypatch):  # noqa: F811
+    window = test_faults.opened(
+        open_window,
+        cluster,
+        qtbot,
+        simulated=test_faults.SimulationControl(),
+        recordings=str(tmp_path),
+    )
+    window.asked = 0
+
+    def ask_path(*_, **options):
+        window.asked += 1
+        return "", ""
+
+    monkeypatch.setattr(QFileDialog, "getSaveFileName", ask_path)
+    monkeypatch.setattr(QFileDialog, "getOpenFileName", ask_path)
+    qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 3000)
+    rows = [(row.name, key) for row in window.rows for key in row.keys.split("; ") if key]
+    rows += [(name, key) for name, _, key in PANELS]
+    shortcuts = [key.toString() for one in window.actions() for key in one.shortcuts()]
+    shortcuts = [key for key in shortcuts if key]
+    assert len(shortcuts) == len(set(shortcuts)), "Qt ignores a key with two actions"
+    for name, key in sorted(rows, key=lambda row: row[0] == "quit"):
+        prepare(window, name)
+        qtbot.waitUntil(window.isActiveWindow)
+        # The last key may have stopped the leader. On a busy computer, nodes may be silent, too.
+        qtbot.waitUntil(lambda: window.history.model.leader() is not None)
+        before = CHANGES[name](window)
+        pressed = QKeySequence(key)[0]
+        qtbot.keyClick(window, pressed.key(), pressed.keyboardModifiers())
+
+        def has_changed(name=name, key=key, before=before):
+            assert CHANGES[name](window) != before, f"{key} ({name}); {boxes(window)}"
+
+        qtbot.waitUntil(has_changed)
+
+
+def test_the_keys_in_a_menu_work_while_it_is_open(open_window, cluster, qtbot):  # noqa: F811
+    """But not Left and Right, which open the next menu."""
+    window = test_faults.opened(
+        open_window, cluster, qtbot, simulated=test_faults.SimulationControl()
+    )
+    pressed, wanted = [], []
+    for title, menu in window.menus.items():
+        for action in menu.actions():
+            keys = [
+                key for key in action.shortcuts() if key.toString() not in ("", "Left", "Right")
+            ]
+            if not keys:
+                continue
+            action.triggered.disconnect()
+            action.triggered.connect(lambda _, action=action: pressed.append(action.text()))
+            for key in keys:
+                menu.popup(window.pos())
+                qtbot.keyClick(menu, key[0].key(), key[0].keyboardModifiers())
+                wanted.append(action.text())
+                assert pressed == wanted, (title, key.toString())
+                assert QApplication.activePopupWidget() is None
+    assert len(pressed) > 30

@@ -1,0 +1,252 @@
+"""The panels around the picture, and the preferences of the user."""
+# ruff: noqa: F811
+
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+from PyQt6.QtCore import QPointF, QSettings, Qt
+from PyQt6.QtGui import QFontDatabase
+from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
+
+from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.model.recording import Writer
+from raftnow.host_ui.model.timeline import Live, load_history
+from raftnow.host_ui.viewer import events, theme
+from raftnow.host_ui.viewer.docks import is_seen
+from raftnow.host_ui.viewer.keys import PANELS
+from raftnow.host_ui.viewer.preferences import Preferences
+from tests.random_recording import CLUSTER, RandomRecording
+from tests.viewer import test_viewer
+from tests.viewer.test_viewer import cluster, do, node_fact, open_window, window  # noqa: F401
+
+LEFT = Qt.MouseButton.LeftButton
+
+
+@pytest.fixture
+def kept(tmp_path):
+    """Loads the preferences, each time from the same file."""
+    path = str(tmp_path / "viewer.ini")
+    yield lambda: Preferences(QSettings(path, QSettings.Format.IniFormat))
+    QApplication.setFont(QFontDatabase.systemFont(QFontDatabase.SystemFont.GeneralFont))
+
+
+def open_panels(window):
+    return {name for name, dock in window.docks.docks.items() if not dock.isHidden()}
+
+
+def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluster, kept):
+    one = open_window(cluster.port, cluster.key, preferences=kept())
+    qtbot.waitUntil(lambda: one.model.leader() == 1)
+    assert open_panels(one) == {"database"}
+    one.docks.buttons[1].click()
+    one.docks.show("events")
+    one.docks.docks["events"].setFloating(True)
+    for name in ("theme", "bigger", "beats"):
+        one.actions_by_name[name].trigger()
+    one.close()
+    again = open_window(cluster.port, cluster.key, look=None, preferences=kept())
+    assert open_panels(again) == {"database", "nodes", "events"}
+    assert again.docks.docks["events"].isFloating()
+    assert theme.look == theme.LIGHT and again._percent == 110 and not again.picture.moving.beats
+    again.actions_by_name["layout"].trigger()
+    assert open_panels(again) == {"database"}
+
+
+def test_damaged_preferences_are_ignored(open_window, cluster, kept):
+    memory = kept()
+    with open(memory._settings.fileName(), "wb") as file:
+        file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
+    window = open_window(cluster.port, cluster.key, preferences=kept())
+    assert open_panels(window) == {"database"} and window._percent == 100
+
+
+def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
+    do(window, qtbot, "set", 2, 34)
+    window.docks.show("logs")
+    qtbot.waitUntil(lambda: window.logs.columnCount() == 3)
+    qtbot.waitUntil(lambda: window.logs.item(4, 2).text() == "1")
+    assert "set place 2 to 34\ncommitted" in window.logs.item(4, 2).toolTip()
+    window.logs.cellClicked.emit(4, 2)
+    message = window.frames.heard.message
+    assert [entry[0] for entry in message.entries] == [1] and message.prev_index == 2
+    fields = window.frames.fields.toPlainText().split("\n")
+    assert fields[fields.index("entry 3") + 1] == "set place 2 to 34"
+
+
+def test_a_click_does_not_search_the_whole_history(qtbot, monkeypatch):
+    history, read, now_s = Live(CLUSTER, 0), [], count(0, 0.001)
+    history.take(one for one in RandomRecording(3).items(900) if isinstance(one, HeardFrame))
+    item = history.item
+    monkeypatch.setattr(history, "item", lambda number: read.append(number) or item(number))
+    monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))
+    panel = events.Frames(history)
+    qtbot.addWidget(panel)
+    panel.show_only("src:99", 800)
+    assert read[0] == 800 and 100 < len(read) < 300
+
+
+def test_a_wrong_filter_says_why_and_changes_nothing(window, qtbot):
+    for name, panel in (("events", window.events), ("frames", window.frames.list)):
+        window.docks.show(name)
+        panel.line.setText("colour:red")
+        assert "no field" in panel.wrong.text() and panel.wrong.isVisible()
+        panel.line.clear()
+        assert panel.wrong.isHidden()
+    window.docks.docks["frames"].hide()
+    window.events.line.setText("node:3")
+    rows = window.events.model
+    qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
+
+
+def test_the_health_of_nodes_is_also_in_a_recording(window, qtbot, cluster, tmp_path):
+    cluster.nodes[3].store.years = lambda uptime_s: 1
+    qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")
+    qtbot.waitUntil(lambda: node_fact(window, 3, "program") not in (None, "·"))
+    assert int(node_fact(window, 3, "signal, dBm")) < 0 and node_fact(window, 3, "lost, %") == "0"
+    assert int(node_fact(window, 3, "memory, KiB")) > 0
+    Writer(tmp_path / "one.raftlog", window.history.written()).close()
+    assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
+
+
+def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
+    picture = window.picture
+    qtbot.waitUntil(lambda: len(list(picture._moving_marks())) > 5)
+    window.player.toggle()
+    qtbot.wait(100)
+    free = [p for _, p, _ in picture._moving_marks() if picture.node_at(p) is None]
+    point = free[0].toPoint()
+    mark = picture.mark_at(QPointF(point))
+    qtbot.mouseClick(picture, LEFT, pos=point)
+    message = window.frames.heard.message
+    assert (message.src, message.seq, message.type) == (mark.src, mark.seq, mark.type)
+
+
+def test_clicks_and_keys_choose_nodes_and_values(window, qtbot):
+    qtbot.mouseClick(window.picture, LEFT, pos=window.picture._points[1].toPoint())
+    assert window.picture.selected == 1
+    assert "Node 1 is chosen" in window.picture.accessibleDescription()
+    window.database.cellClicked.emit(4, 2)
+    assert (window.picture.selected, window.form.place.text()) == (3, "4")
+    window.database.setFocus()
+    window.database.setCurrentCell(1, 0)
+    qtbot.keyClick(window.database, Qt.Key.Key_Right)
+    qtbot.keyClick(window.database, Qt.Key.Key_Return)
+    assert (window.picture.selected, window.form.place.text()) == (2, "1") and window.player.live
+    assert window.form.node.text() == "", "a click does not fill in the node"
+
+
+def test_screen_readers_get_the_text_of_each_label(window):
+    """Qt gives them the accessible name instead, if there is one."""
+    assert [one.text() for one in window.findChildren(QLabel) if one.accessibleName()] == []
+
+
+@pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT])
+def test_text_has_enough_contrast(look):
+    """WCAG 2: 4.5 : 1 for text."""
+    grounds = [look.window, look.panel, look.field, look.differs, look.fresh]
+    grounds += [look.term(term).name() for term in range(len(theme.TERMS))]
+    pairs = [(look.text, ground) for ground in grounds]
+    pairs += [(look.dim, ground) for ground in (look.window, look.panel, look.field)]
+    pairs += [(colour, look.panel) for colour in (look.good, look.bad, look.warn)]
+    for text, ground in [*pairs, (look.on_accent, look.accent)]:
+        light, dark = sorted((luminance(text), luminance(ground)), reverse=True)
+        assert (light + 0.05) / (dark + 0.05) >= 4.5, (text, ground)
+
+
+def luminance(colour):
+    parts = [int(colour[at : at + 2], 16) / 255 for at in (1, 3, 5)]
+    linear = [p / 12.92 if p <= 0.03928 else ((p + 0.055) / 1.055) ** 2.4 for p in parts]
+    return sum(share * part for share, part in zip((0.2126, 0.7152, 0.0722), linear, strict=True))
+
+
+@pytest.mark.parametrize("panel", [name for name, _, _ in PANELS])
+@pytest.mark.slow
+def test_nothing_is_cut_off_on_a_small_laptop(window, qtbot, panel):
+    """No text and no column, apart from texts that wrap, and lists that scroll."""
+    window.resize(1366, 768)
+    do(window, qtbot, "set", 2, 34)
+    window.docks.show(panel)
+    qtbot.wait(500)
+    assert (window.width(), window.height()) == (1366, 768)
+    for kind in (QLabel, QPushButton, QToolButton):
+        for one in window.findChildren(kind):
+            may_wrap = isinstance(one, QLabel) and one.wordWrap()
+            if one.isVisible() and not may_wrap and one is not window.news:
+                wants = one.sizeHint()
+                assert one.width() >= wants.width() - 2, (one.text(), one.size(), wants)
+                assert one.height() >= wants.height() - 2, (one.text(), one.size(), wants)
+    for table in (window.database, window.nodes):
+        if table.isVisible():
+            assert table.horizontalScrollBar().maximum() == 0
+            assert table.verticalScrollBar().maximum() == 0
+
+
+def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
+    room, title_bar = window.screen().availableSize(), 40  # px, as on usual desktops
+    assert window.height() + title_bar <= room.height() and window.width() < room.width()
+
+
+@pytest.mark.slow
+def test_open_panels_have_enough_room_and_tabs_take_turns(window, qtbot):
+    window.resize(1350, 720)
+    buttons = dict(zip((name for name, *_ in PANELS), window.docks.buttons, strict=True))
+
+    def seen():
+        panels = {name: dock.widget() for name, dock in window.docks.docks.items()}
+        return {name: one.size() for name, one in panels.items() if is_seen(one)}
+
+    for name in ("nodes", "logs", "timeline", "events", "frames"):
+        buttons[name].click()
+        qtbot.waitUntil(lambda name=name: name in seen())
+        qtbot.wait(300)  # the panels get their sizes
+        sizes = seen()
+        assert {"database", name} <= sizes.keys()
+        assert all(one.width() >= 500 and one.height() >= 150 for one in sizes.values()), sizes
+    assert "timeline" in seen() and "events" not in seen()
+    buttons["events"].click()  # it is open, but behind another tab
+    qtbot.waitUntil(lambda: "events" in seen() and "frames" not in seen())
+    shown = lambda: {name for name, button in buttons.items() if button.isChecked()}  # noqa: E731
+    qtbot.waitUntil(lambda: shown() == {"database", "timeline", "events"})
+    buttons["events"].click()
+    qtbot.waitUntil(window.docks.docks["events"].isHidden)
+
+
+@pytest.mark.slow
+def test_light_and_dark_are_two_states(open_window, cluster, kept, monkeypatch):
+    def have(scheme):
+        hints = SimpleNamespace(colorScheme=lambda: scheme)
+        monkeypatch.setattr(theme, "QGuiApplication", SimpleNamespace(styleHints=lambda: hints))
+
+    have(Qt.ColorScheme.Light)
+    window = open_window(cluster.port, cluster.key, look=None, preferences=kept())
+    seen = [theme.look.name]
+    for _ in range(2):
+        window.actions_by_name["theme"].trigger()
+        seen.append(theme.look.name)
+    assert seen == ["light", "dark", "light"]
+    have(Qt.ColorScheme.Dark)
+    window.follow_system()
+    assert theme.look == theme.DARK, "the theme of the system is not saved as a choice"
+
+
+def test_a_new_user_gets_the_tour_and_its_buttons_work(open_window, cluster, qtbot):
+    class SimulationControl:
+        kill = start = part = heal = None
+
+    window = open_window(cluster.port, cluster.key, simulated=SimulationControl(), greets=True)
+    guide = window.guide
+    qtbot.waitUntil(lambda: bool(guide.tour.moral))
+    qtbot.waitUntil(lambda: "leads term" in guide.label.text())
+    assert not guide.offer.isVisible()
+    guide.next.click()
+    assert guide.next.text() == "Skip"
+    qtbot.waitUntil(guide.offer.isVisible)
+    guide.offer.click()
+    qtbot.waitUntil(lambda: bool(guide.tour.moral))
+    qtbot.waitUntil(lambda: guide.next.text() == "Next")
+    guide.end.click()
+    assert guide.tour is None and not guide.isVisible()
+    window.actions_by_name["tour"].trigger()
+    assert guide.tour.number == 1 and guide.isVisible()
+    assert test_viewer.boxes(window) == []

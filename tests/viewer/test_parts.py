@@ -1,0 +1,91 @@
+"""What is at the pins of simulated nodes: the picture, and the mouse."""
+
+import pytest
+from PyQt6.QtCore import Qt
+
+from raftnow.host_ui.client.simulated import State
+from raftnow.tools.demo.demo import Demo
+from tests.viewer.test_viewer import open_window  # noqa: F401
+
+LEFT, SHIFT = Qt.MouseButton.LeftButton, Qt.KeyboardModifier.ShiftModifier
+ALL_PARTS = b"""
+import asyncio, dht, neopixel
+from machine import ADC, PWM, Pin
+async def main(cluster):
+    button, lamp = Pin(0, Pin.IN, Pin.PULL_UP), Pin(2, Pin.OUT)
+    knob, room, buzzer = ADC(Pin(34)), dht.DHT22(Pin(4)), PWM(Pin(13), freq=440, duty_u16=0)
+    neopixel.NeoPixel(Pin(5), 3).fill((9, 9, 9))
+    while True:
+        room.measure()
+        lamp.value(not button.value())
+        buzzer.duty_u16(knob.read_u16())
+        await asyncio.sleep(0.05)
+"""
+
+
+@pytest.fixture
+def window(open_window, tmp_path, qtbot):  # noqa: F811
+    with Demo(3, program={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo.cluster.port, demo.cluster.key, name="demo")
+        qtbot.waitUntil(lambda: len(places(window)) == 18)
+        qtbot.wait(300)  # the nodes move to their places
+        yield window
+
+
+def places(window):
+    """{(node, kind): (its middle, the part)}"""
+    found = window.picture._parts._places
+    return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in found}
+
+
+def shown(window, node, kind, pin, what):
+    return places(window)[node, kind, pin][1][what]
+
+
+def click(window, qtbot, *which, share=0.5, **how):
+    box = places(window)[which][0]
+    at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
+    qtbot.mouseClick(window.picture, LEFT, pos=at.toPoint(), **how)
+
+
+def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monkeypatch):
+    def lamp():
+        return shown(window, 2, "lamp", 2, "level")
+
+    # A busy host may not paint while a short click lasts, so look at all that the viewer receives.
+    received, read = [], State.read
+    monkeypatch.setattr(State, "read", lambda *how: received.append(read(*how)) or received[-1])
+    lit = {"kind": "lamp", "pin": 2, "level": 1}
+    click(window, qtbot, 2, "button", 0)
+    qtbot.waitUntil(lambda: any(lit in state.nodes[2] for state in received))
+    qtbot.waitUntil(lambda: lit not in received[-1].nodes[2] and not lamp())
+    click(window, qtbot, 2, "button", 0, modifier=SHIFT)
+    qtbot.waitUntil(lamp)
+    qtbot.wait(500)
+    assert lamp() and not shown(window, 1, "lamp", 2, "level")
+    click(window, qtbot, 2, "button", 0)
+    qtbot.waitUntil(lambda: not lamp())
+    window.select(3)
+    window.actions_by_name["press"].trigger()
+    qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
+
+
+def test_a_node_measures_the_value_of_a_slider(window, qtbot):
+    click(window, qtbot, 1, "slider", 34, share=0.25)
+    qtbot.waitUntil(lambda: 0.1 < shown(window, 1, "lamp", 13, "level") < 0.4)
+    click(window, qtbot, 1, "thermometer", 4, share=0.75)
+    qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40)
+
+
+def test_nodes_without_power_have_no_parts_and_a_key_slows_time(window, qtbot):
+    window.faults.order("kill 1")
+    qtbot.waitUntil(lambda: len(places(window)) == 12)
+    window.actions_by_name["still"].trigger()
+    qtbot.waitUntil(lambda: "time is stopped" in window.state.text())
+    since_ms = window.now_ms()
+    qtbot.wait(500)
+    assert window.now_ms() - since_ms < 200
+    window.actions_by_name["still"].trigger()
+    window.actions_by_name["slow"].trigger()
+    qtbot.waitUntil(lambda: "slow motion" in window.state.text())
+    assert window.model.leader()

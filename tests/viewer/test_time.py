@@ -1,0 +1,144 @@
+"""The window shows the past: keys, the timeline, recordings."""
+# ruff: noqa: F811
+
+import pytest
+from PyQt6.QtCore import QPointF, Qt
+from PyQt6.QtWidgets import QFileDialog
+from typer.testing import CliRunner
+
+from raftnow.host_ui.model.recording import Recording, Writer
+from raftnow.host_ui.model.timeline import Replay, load_history
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.window import Window
+from raftnow.raft.message import FOLLOWER, LEADER
+from raftnow.tools.cli import main as cli
+from raftnow.tools.cli import view
+from tests.random_recording import state
+from tests.viewer import test_viewer
+from tests.viewer.test_viewer import boxes, cluster, do, open_window, window  # noqa: F401
+
+Key = Qt.Key
+
+
+@pytest.fixture
+def recorded(window, qtbot, tmp_path):
+    """A window with its recordings in `tmp_path`; the cluster has had a change."""
+    window.recordings = tmp_path / "made"
+    do(window, qtbot, "set", 2, 34)
+    qtbot.wait(500)
+    qtbot.waitUntil(window.isActiveWindow)
+    window.picture.setFocus()
+    return window
+
+
+def replayed(qtbot, path):
+    """A window for the recording `path`."""
+    window = Window(None, "one", theme.DARK, replay=Replay(Recording(path)))
+    qtbot.addWidget(window)
+    window.show()
+    window.activateWindow()
+    qtbot.waitUntil(lambda: window._is_read)
+    return window
+
+
+def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
+    qtbot.keyClick(recorded, Key.Key_Space)
+    qtbot.waitUntil(lambda: recorded.picture.past is not None)
+    at_ms, before = recorded.player.at_ms, state(recorded.model)
+    assert recorded.timeline.isVisible() and recorded.actions_by_name["pause"].text() == "&Play"
+    cluster.kill(1)
+    qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
+    assert recorded.player.at_ms == at_ms and state(recorded.model) == before
+    assert "node 1 leads" in recorded.state.text() and not recorded.form.isEnabled()
+    qtbot.keyClick(recorded, Key.Key_End)
+    qtbot.waitUntil(lambda: "node 2 leads" in recorded.state.text())
+    assert recorded.player.live and recorded.form.isEnabled() and recorded.picture.past is None
+
+
+def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, cluster):
+    cluster.kill(1)
+    qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)
+    cluster.revive(1)
+    first = recorded.model.nodes[1]
+    qtbot.waitUntil(lambda: (first.role, first.term) == (FOLLOWER, 2))
+    recorded.docks.show("timeline")
+    lanes = recorded.timeline.lanes
+    qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
+    recorded.player.toggle()
+    qtbot.keyClick(lanes, Key.Key_Up)
+    parts = list(lanes.segments(1))
+    roles = [part[2:] for part in parts]
+    assert (LEADER, 1) in roles and (lanes._roles.SILENT, None) in roles
+    assert roles[-1] == (FOLLOWER, 2) and list(lanes.segments(2))[-1][2:] == (LEADER, 2)
+    start_ms, end_ms, _, _ = parts[roles.index((LEADER, 1))]
+    top, high = lanes._lane(0)
+    point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + high / 2)
+    assert "node 1: leader in term 1" in lanes.describe(point)
+    qtbot.mouseClick(lanes, Qt.MouseButton.LeftButton, pos=point.toPoint())
+    assert not recorded.player.live and recorded.player.model.leader() == 1
+
+
+def test_a_click_on_an_event_shows_its_moment(recorded, qtbot):
+    recorded.docks.show("events")
+    rows = recorded.events.model
+    qtbot.waitUntil(lambda: len(rows.rows) > 3)
+    row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
+    recorded.events.view.clicked.emit(rows.index(row))
+    assert recorded.player.at_ms == rows.rows[row].at_ms and recorded.picture.selected == 1
+
+
+@pytest.mark.slow
+def test_a_recording_is_shown_as_it_was(recorded, qtbot, tmp_path, monkeypatch):
+    chosen = iter([str(tmp_path / "one"), str(tmp_path / "one.raftlog"), ""])
+    monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_, **options: (next(chosen), ""))
+    for _ in range(3):
+        recorded.actions_by_name["save"].trigger()
+    assert len(boxes(recorded)) == 1 and "exists already" in boxes(recorded)[0]
+    one = replayed(qtbot, tmp_path / "one.raftlog")
+    qtbot.keyClick(one, Key.Key_End)
+    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
+    one.player.go(one.history.first_ms)
+    qtbot.waitUntil(lambda: "2" not in test_viewer.column(one, 0))
+    for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # only for live nodes
+        qtbot.keyClick(one, key)
+    one.player.playing = True
+    one.player.change_speed(100)
+    qtbot.waitUntil(lambda: not one.player.playing)
+    assert one.player.at_ms == one.history.last_ms
+    qtbot.waitUntil(lambda: "node 1 leads" in one.state.text())
+
+
+@pytest.mark.slow
+def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypatch):
+    path = tmp_path / "one.raftlog"
+    Writer(path, recorded.history.written()).close()
+    (tmp_path / "two.raftlog").write_text("a shopping list")
+    chosen = iter([path, tmp_path / "two.raftlog", ""])
+    monkeypatch.setattr(QFileDialog, "getOpenFileName", lambda *_: (str(next(chosen)), ""))
+    for _ in range(3):
+        recorded.actions_by_name["open"].trigger()
+    assert len(boxes(recorded)) == 1 and "not a recording" in boxes(recorded)[0]
+    one = recorded.others[-1]
+    assert one.isVisible() and one.windowTitle() == "one.raftlog"
+    qtbot.waitUntil(lambda: one._is_read)
+    one.actions_by_name["live"].trigger()
+    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
+    assert recorded.player.live
+    recorded.close()
+    assert not one.isVisible()
+
+
+def test_the_first_alarm_makes_a_recording(recorded, qtbot):
+    recorded.history.model.alarms += 1
+    notes = lambda: [event.text for event in recorded.model.events if "recorded" in event.text]  # noqa: E731
+    qtbot.waitUntil(lambda: bool(notes()))
+    recorded.history.model.alarms += 1
+    qtbot.wait(200)
+    [path] = recorded.recordings.iterdir()
+    assert notes() == [f"alarm: recorded in {path}"] and load_history(path).model.leader() == 1
+
+
+def test_without_a_screen_replay_says_what_else_to_do(monkeypatch, tmp_path):
+    monkeypatch.setattr(view, "has_screen", lambda: False)
+    ended = CliRunner().invoke(cli.app, ["replay", str(tmp_path / "x")])
+    assert ended.exit_code == 1 and "--lines" in ended.stderr

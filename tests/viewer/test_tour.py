@@ -1,0 +1,100 @@
+"""The tour, with a cluster in the simulator."""
+
+import pytest
+
+from raftnow.host_ui.viewer.tour import STEPS, Tour
+from raftnow.raft.database import set_command
+from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.world import World
+
+
+class Faults:
+    def __init__(self, world):
+        self._acts = {"kill": world.crash, "start": world.restart}
+        self.part, self.heal = world.partition, world.heal
+
+    def order(self, words):
+        act, node = words.split()
+        self._acts[act](int(node))
+
+
+@pytest.fixture
+def world():
+    return World(seed=4)
+
+
+@pytest.fixture
+def recorder(world):
+    return Recorder(world)
+
+
+def begin(world, recorder, offers=True):
+    def write(node, value):
+        world.propose(node, set_command(0, value))
+
+    return Tour(recorder.live.model, world.now_ms, write, Faults(world) if offers else None)
+
+
+def happens(world, recorder, tour, limit_ms=9000):
+    """Let time pass until there is a new text; False if there is none."""
+    for _ in range(limit_ms // 10):
+        world.run(10)
+        recorder.live.tick(int(world.now_ms))
+        if tour.tick(world.now_ms):
+            return True
+    return False
+
+
+@pytest.mark.parametrize("nodes", (4, 5, 7))
+def test_every_step_comes_to_its_end(nodes):
+    world = World(seed=4, nodes=nodes)
+    recorder = Recorder(world)
+    tour = begin(world, recorder)
+    read = []
+    for title in STEPS:
+        assert tour.title == title and not tour.moral
+        read.append(tour.step.text)
+        if tour.can_do():
+            tour.do()
+        assert happens(world, recorder, tour)
+        assert tour.moral and not tour.can_do()
+        read += [tour.step.offer, tour.moral]
+        tour.next()
+    assert tour.step is None and not tour.can_do()
+    assert len(set(read)) == 3 * len(STEPS) and not any("None" in text for text in read)
+    assert len({tuple(values) for values in world.databases().values()}) == 1
+
+
+def test_a_leader_that_was_not_killed_need_not_come_back(world, recorder):
+    tour = begin(world, recorder)
+    while tour.title != "The leader dies":
+        tour.next()
+    assert "There is no leader yet" in tour.step.text
+    assert happens(world, recorder, tour) and "choose Kill" in tour.step.text
+    assert not happens(world, recorder, tour, 2000)
+    tour.next()
+    assert tour.title == "The cluster is split"
+
+
+def test_a_leader_that_transfers_leadership_is_not_dead(world, recorder):
+    tour = begin(world, recorder)
+    assert happens(world, recorder, tour)
+    for title in ("The leader dies", "The cluster is split"):
+        while tour.title != title:
+            tour.next()
+        before = tour.model.leader()
+        world.transfer(next(node for node in tour.model.node_ids() if node != before))
+        assert not happens(world, recorder, tour, 3000)
+        assert tour.model.leader() != before and not tour.moral
+
+
+def test_on_real_boards_the_user_does_it(world, recorder):
+    tour = begin(world, recorder, offers=False)
+    assert happens(world, recorder, tour)
+    tour.next()
+    assert tour.can_do()  # the button for a change is there on real boards, too
+    tour.next()
+    assert not tour.can_do()
+    world.crash(tour.model.leader())
+    assert happens(world, recorder, tour)
+    assert tour.moral

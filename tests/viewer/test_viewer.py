@@ -1,0 +1,355 @@
+"""The window with a DemoCluster: form, tables, problems, and how it ends."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from types import SimpleNamespace
+
+import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QApplication, QMessageBox
+
+from raftnow.collector import protocol
+from raftnow.host_ui.client import client as client_module
+from raftnow.host_ui.client import link as link_module
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.viewer.status import Status
+from raftnow.host_ui.viewer.tables import FACTS
+from raftnow.host_ui.viewer.window import Window
+from raftnow.raft.auth import cluster_hash
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.scenario import perform
+from tests.demo_cluster import DemoCluster, is_forward
+from tests.waiting import WAIT_S, wait_until
+
+
+@pytest.fixture
+def cluster():
+    with DemoCluster(threaded=True) as one:
+        yield one
+
+
+@pytest.fixture
+def open_window(qtbot):
+    """Opens windows that have the focus, and closes their links after the test."""
+    links = []
+
+    def opened(port, key, name="demo", look=theme.DARK, **settings):
+        QApplication.instance().setStyle("Fusion")
+        link = Link("127.0.0.1", port, name, key)
+        links.append(link)
+        window = Window(link, "raftnow", look, perform=perform, **settings)
+        qtbot.addWidget(window)
+        window.show()
+        window.activateWindow()
+        qtbot.waitExposed(window)
+        return window
+
+    yield opened
+    for link in links:
+        link.close()
+
+
+@pytest.fixture
+def window(open_window, cluster, qtbot):
+    one = open_window(cluster.port, cluster.key)
+    qtbot.waitUntil(lambda: one.model.leader() == 1 and len(one.model.places()) == 5)
+    qtbot.waitUntil(lambda: column(one, 4).get("4") == "0")
+    return one
+
+
+def column(window, column):
+    """{place: value} in one column of the table of databases."""
+    table = window.database
+    heads = [table.verticalHeaderItem(row) for row in range(table.rowCount())]
+    cells = [table.item(row, column) for row in range(table.rowCount())]
+    return {h.text().strip(): c.text() for h, c in zip(heads, cells, strict=True) if h and c}
+
+
+def node_fact(window, node, name):
+    """A fact about a node, from the table of nodes."""
+    window.docks.show("nodes")
+    item = window.nodes.item([fact[0] for fact in FACTS].index(name), node - 1)
+    return item and item.text()
+
+
+def boxes(window):
+    """The texts of the boxes that are open."""
+    return [box.text() for box in window.findChildren(QMessageBox) if box.isVisible()]
+
+
+def fill(window, node, place, *values):
+    form = window.form
+    fields = (form.expected, form.value)[-len(values) :] if values else ()
+    for field, text in zip((form.node, form.place, *fields), (node, place, *values), strict=True):
+        field.setText(str(text))
+
+
+def do(window, qtbot, what, place, *values):
+    """Make the change `what` through node 3; return the text of the outcome."""
+    form = window.form
+    form.what.setCurrentText(what)
+    fill(window, 3, place, *values)
+    form.submit()
+    qtbot.waitUntil(lambda: form.command.finished)
+    qtbot.waitUntil(lambda: form.command.text in form.outcome.text())
+    return form.outcome.text()
+
+
+def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
+    fill(window, "", 2, 34)
+    qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
+    assert window.form.command.node == 1, "no node named: the leader"
+    qtbot.waitUntil(lambda: "committed as entry 3" in window.form.outcome.text())
+    for node in range(5):
+        values = ["0", "0", "34", "0", "0"]
+        qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
+    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.outcome.text())
+    do(window, qtbot, "set", 2, 35)
+    said = "set place 2 to 35: committed"
+    qtbot.waitUntil(lambda: said in window.news.text())
+
+
+def test_add_compare_and_what_the_nodes_refuse(window, qtbot):
+    assert "committed" in do(window, qtbot, "add", 2, 4)
+    assert "rejected" in do(window, qtbot, "set if", 2, 30, 7)
+    assert "committed" in do(window, qtbot, "set if", 2, 4, 7)
+    assert "committed" in do(window, qtbot, "set if", "lamp", "nothing", "on")
+    assert "rejected" in do(window, qtbot, "set if", "lamp", "nothing", "off")
+
+
+@pytest.mark.parametrize(
+    "node, index, value, field, words",
+    [
+        ("x", "0", "1", "node", "node must be a whole number"),
+        ("300", "0", "1", "node", "node 300 is outside 1..223"),
+        ("9", "0", "1", "node", "node 9 has not been heard, only 1, 2, 3, 4, 5"),
+        ("1", "", "1", "place", "place is missing"),
+        ("1", "70000", "1", "place", "a number of 0 to 65535"),
+        ("1", "0", "4000000000", "value", "does not fit into 32 bits"),
+    ],
+)
+def test_the_form_explains_what_is_wrong(window, node, index, value, field, words):
+    fill(window, node, index, value)
+    window.form.submit()
+    assert words in window.form.outcome.text() and window.form.command is None
+    assert getattr(window.form, field).property("wrong") and window.form.place.text() == index
+
+
+def test_names_texts_and_a_full_database(open_window, qtbot):
+    with DemoCluster(bytes_max=100, threaded=True) as cluster:
+        one = open_window(cluster.port, cluster.key)
+        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
+        assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
+        assert do(one, qtbot, "add", "guests", 2).startswith("✓")
+        there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "on"}
+        for node in range(5):
+            qtbot.waitUntil(lambda b=node: column(one, b) == there)
+        assert "not a number" in do(one, qtbot, "add", "lamp", 1)
+        assert "the database is full" in do(one, qtbot, "set", "third", "x" * 90)
+        assert "committed" in do(one, qtbot, "delete", "lamp")
+        one.form.what.setCurrentText("set")
+        for place, value, wrong, words in (
+            ("k" * 33, 1, one.form.place, "a name of 1 to 32 bytes"),
+            ("guests", "two", one.form.value, "must be a whole number, as there is one (2)"),
+        ):
+            fill(one, 3, place, value)
+            one.form.submit()
+            assert words in one.form.outcome.text() and wrong.property("wrong")
+
+
+def test_a_change_with_unknown_outcome_can_be_repeated_and_is_made_once(
+    window, qtbot, cluster, monkeypatch
+):
+    do(window, qtbot, "set", 0, 1)  # it opens a session
+    cluster.network.loses = is_forward
+    with monkeypatch.context() as patch:
+        patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
+        assert "unknown" in do(window, qtbot, "add", 2, 4)
+    place = window.form.command.session, window.form.command.sequence
+    cluster.network.loses = lambda datagram: False
+    qtbot.mouseClick(window.form.again, Qt.MouseButton.LeftButton)
+    qtbot.waitUntil(lambda: "committed" in window.form.outcome.text())
+    assert (window.form.command.session, window.form.command.sequence) == place
+    qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
+
+
+def test_roles_and_values_of_a_dead_node(window, qtbot, cluster):
+    cluster.kill(1)
+    qtbot.waitUntil(lambda: "node 2 leads term 2  ·  4 of 5" in window.state.text())
+    qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
+    assert node_fact(window, 2, "role") == "♛ leader" and node_fact(window, 3, "term") == "2"
+    do(window, qtbot, "set", 0, 9)
+    qtbot.waitUntil(lambda: column(window, 0)["0"] == "≠ 0")
+    cell = window.database.item(0, 0)
+    assert cell.background().color().name() == theme.DARK.differs
+    assert "has 9" in cell.toolTip()
+    cluster.revive(1)
+    qtbot.waitUntil(lambda: "node 1 has restarted" in [event.text for event in window.model.events])
+
+
+def test_a_change_after_the_leader_was_killed_goes_to_another_node(window, qtbot, cluster):
+    at = window.picture._points[1].toPoint()
+    qtbot.mouseClick(window.picture, Qt.MouseButton.RightButton, pos=at)
+    QApplication.activePopupWidget().close()
+    cluster.kill(1)
+    qtbot.waitUntil(lambda: window.model.leader() == 2)
+    window.form.place.setText("2")
+    window.form.value.setText("34")
+    window.form.submit()
+    qtbot.waitUntil(lambda: window.form.command.finished)
+    assert window.form.command.state == "committed" and window.form.command.elapsed_ms < 3000
+
+
+def test_random_datagrams_do_no_harm(window, qtbot, cluster):
+    for size in range(0, 1400, 28):
+        cluster.inject(os.urandom(size))
+        cluster.inject(b"RN\1\3" + os.urandom(size))
+    frames = window.link.client.frames
+    qtbot.waitUntil(lambda: window.link.client.frames > frames + 50)
+    assert window.model.leader() == 1
+
+
+def test_another_cluster_is_not_reported_as_a_wrong_key(open_window, qtbot, cluster):
+    other = open_window(cluster.port, cluster.key, name="another")
+    qtbot.waitUntil(lambda: "Only another cluster" in other.trouble.label.text())
+
+
+def test_a_wrong_key_is_reported(open_window, qtbot, cluster):
+    one = open_window(cluster.port, b"not the key of the nodes.......")
+    qtbot.waitUntil(lambda: "Wrong key" in one.trouble.label.text())
+
+
+@pytest.mark.slow
+def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
+    def program_fails():
+        window.model.nodes[4].complaint = "app.py line 6: OSError"
+        return "Node 4: app.py line 6: OSError" in window.trouble.label.text()
+
+    qtbot.waitUntil(program_fails)
+    window.model.nodes[4].complaint = ""
+    qtbot.waitUntil(window.trouble.isHidden)
+
+    def lose_frames():
+        with cluster.lock:
+            for node in cluster.nodes.values():
+                node.driver.codec.count += 1  # as if it had sent a frame that nobody heard
+        return "closer to the nodes" in window.trouble.label.text()
+
+    qtbot.waitUntil(lose_frames)
+    assert window.trouble.isVisible()
+    batch = protocol.Batch()
+    of = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
+    batch.add(1, -40, bytes(6), b"\x20\1" + of + bytes(40), 45)
+    cluster.inject(bytes(batch.take()))
+    qtbot.waitUntil(lambda: "node 9 speaks version 2" in window.trouble.label.text())
+
+
+def simulated_status():
+    """The Status of a demo, and its Subscription."""
+    subscription = SimpleNamespace(refused=0, refusal="slow down", lost=0)
+    client = SimpleNamespace(other_versions={}, subscription=subscription)
+    return Status(SimpleNamespace(trouble=str, client=client), simulated=True), subscription
+
+
+def test_refused_frames_are_reported_for_five_seconds():
+    status, subscription = simulated_status()
+    reported = []
+    for second in range(12):
+        subscription.refused += second == 3
+        status.tick(SimpleNamespace(nodes={}), 1000 * second)
+        reported.append(status.trouble())
+    assert (
+        reported == [""] * 3 + ["The collector refused frames of this PC: slow down"] * 5 + [""] * 4
+    )
+
+
+def test_if_a_demo_loses_frames_the_pc_is_too_busy():
+    status, subscription = simulated_status()
+    node = SimpleNamespace(node_id=1, frames=0, missed=0, complaint="")
+    for second in range(10):
+        status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
+        node.frames, node.missed, subscription.lost = node.frames + 1, node.missed + 1, second
+    assert "50 % of the nodes' frames are lost. This PC is too busy" in status.trouble()
+
+
+def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
+    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
+    cluster.network.is_down = True
+    qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.trouble.label.text())
+    cluster.network.is_down = False
+    qtbot.waitUntil(window.trouble.isHidden)
+    assert any(e.text == "the collector is heard again" for e in window.model.events)
+
+
+def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
+    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
+        free.bind(("127.0.0.1", 0))
+        port = free.getsockname()[1]
+    one = open_window(port, b"x" * 32)
+    qtbot.waitUntil(lambda: "obody listens" in one.trouble.label.text())
+
+
+def test_many_frames_at_once_are_not_lost(open_window, qtbot):
+    with DemoCluster(nodes=7, threaded=True) as cluster:
+        window = open_window(cluster.port, cluster.key)
+        qtbot.waitUntil(lambda: window.model.leader() == 1)
+        frame = bytes(range(200))
+        stop = threading.Event()
+
+        def flood():
+            while not stop.wait(0.01):
+                for _ in range(10):
+                    cluster.inject(b"RN\1\3\0\0\0\0" + bytes(11) + bytes([200]) + frame)
+
+        thread = threading.Thread(target=flood, daemon=True)
+        thread.start()
+        heard = []
+        cluster.world.on_frame = heard.append
+        painted = window.picture.painted
+        frames = window.link.client.frames
+        try:
+            qtbot.waitUntil(lambda: window.picture.painted > painted + 20 and len(heard) > 100)
+        finally:
+            stop.set()
+            thread.join()
+        assert window.link.client.frames - frames > 0.8 * len(heard) > 20
+
+
+def test_after_a_delay_the_window_does_not_call_nodes_silent(window, qtbot, cluster):
+    count = window.history.count
+    cluster.sleep(1.8)
+    qtbot.waitUntil(lambda: window.history.count > count + 10)
+    assert not [event for event in window.history.events if event.kind == "silent"]
+
+
+@pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.slow
+def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
+    code = (
+        "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster import Cluster;"
+        "from raftnow.host_ui.viewer import app;"
+        f"sys.exit(app.run(Cluster.load({str(cluster.cluster.path)!r})))"
+    )
+    child = subprocess.Popen(
+        [sys.executable, "-c", code],
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+    try:
+        assert child.stdout.readline() == "up\n"
+        wait_until(lambda: cluster.subscribed or child.poll() is not None)
+        assert child.poll() is None, child.stderr.read()
+        child.send_signal(how)
+        _, err = child.communicate(timeout=WAIT_S)
+    finally:
+        child.kill()
+        child.wait()
+    assert child.returncode == 0 and "Traceback" not in err, err

@@ -1,0 +1,71 @@
+"""The window of the demo on a real X server."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from raftnow.tools.build import ROOT
+from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
+from tests.waiting import WAIT_S
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
+
+
+# Runs a command with its own X server.
+SCREEN = ["xvfb-run", "--auto-servernum", "--server-args=-screen 0 1366x768x24", sys.executable]
+ENVIRONMENT = {key: value for key, value in os.environ.items() if key != "QT_QPA_PLATFORM"}
+
+PICTURE = """
+import pathlib, sys
+from rigs.docs.screenshots import photograph, window_of, write
+with window_of() as (_, window):
+    write(window, 2, 34)
+    photograph(window, pathlib.Path(sys.argv[1]))
+"""
+
+
+def test_a_change_typed_into_the_form_is_seen_in_all_columns(tmp_path):
+    from PyQt6.QtGui import QImage
+
+    path = tmp_path / "demo.png"
+    subprocess.run(
+        [*SCREEN, "-c", PICTURE, path], cwd=ROOT, env=ENVIRONMENT, timeout=WAIT_S, check=True
+    )
+    image = QImage(str(path))
+    assert image.width() >= 1100 and image.height() >= 700
+    colours = {image.pixel(x, y) for x in range(0, 1100, 7) for y in range(0, 700, 7)}
+    assert len(colours) > 20, "an empty window has few colours"
+
+
+# The demo, and a user who closes the window or sends a signal after some time.
+USER = """
+import os, signal, sys
+from PyQt6.QtCore import QTimer
+from raftnow.host_ui.viewer import app
+from raftnow.tools.cli import main
+
+how = sys.argv.pop()
+shown = app.Window.showEvent
+
+def show_event(window, event):
+    shown(window, event)
+    end = window.close if how == "close" else lambda: os.kill(os.getpid(), signal.SIGINT)
+    QTimer.singleShot(2500, end)
+
+app.Window.showEvent = show_event
+sys.argv[0] = "raftnow"
+main.main()
+"""
+
+
+@pytest.mark.parametrize("how", ["close", "Ctrl-C"])
+def test_the_demo_ends_with_its_window(how):
+    command = [*SCREEN, "-c", USER, "demo", "--port", "0", how]
+    done = subprocess.run(
+        command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=WAIT_S
+    )
+    assert done.returncode == 0, done.stderr
+    assert "Traceback" not in done.stderr
+    assert not is_running(CLUSTER_FILE)

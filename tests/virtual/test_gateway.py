@@ -1,0 +1,50 @@
+"""Virtual boards serve a real MQTT broker, even if boards or the broker restart."""
+
+import pytest
+
+from raftnow.firmware.admin import HOME
+from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import STALE
+from raftnow.tools.boards import status
+from rigs.virtual.cluster import VirtualCluster
+from rigs.virtual.mqtt import Broker, Person, until
+from tests.waiting import WAIT_S
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "broker")]
+
+
+@pytest.fixture
+def broker(tmp_path):
+    broker = Broker(tmp_path)
+    yield broker
+    broker.kill()
+
+
+def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
+    home = broker.settings(lamp={"component": "switch"})
+    with (
+        VirtualCluster("served", 3, home=home) as running,
+        Link.to(running.cluster) as link,
+    ):
+        person = Person(broker, "served")
+        person.until(lambda: person.last("database/lamp") == "0")
+        assert person.last("online") == "online"
+        person.want("lamp", "1")
+        person.until(lambda: person.last("database/lamp") == "1")
+        assert link.set(None, 2, 34, WAIT_S).state == "committed"
+        person.until(lambda: person.last("database/2") == "34")
+
+        server = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, HOME).values[0]
+        running.kill(server)
+        person.want("lamp", "0")
+        person.until(lambda: person.last("database/lamp") == "0")
+        assert "offline" not in person.told["online"]
+        found = status.look(running.cluster)
+        assert found["home"]["server"] != server and found["home"]["since_s"] < WAIT_S
+        assert "serves the broker at 127.0.0.1" in "\n".join(status.lines(found))
+
+        broker.kill()
+        until(lambda: "does not answer" in str(status.look(running.cluster)["problems"]))
+        broker.start()
+        person = Person(broker, "served")
+        person.until(lambda: person.last("database/2") == "34")

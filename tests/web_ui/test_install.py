@@ -1,0 +1,221 @@
+"""*Install*: boards at a PC's USB become a cluster, in a browser."""
+
+import contextlib
+import re
+import zipfile
+
+import pytest
+
+from raftnow.tools import build
+from raftnow.tools.boards import firmware, images, serial
+from rigs.docs import demo_page, install_page
+from rigs.virtual.boards import VirtualBoards
+from tests import flash_bench
+from tests.flash_bench import Bench
+from tests.waiting import wait_until
+from tests.web_ui.browser import served
+from tests.web_ui.web_serial import OWN_USB, WebSerial
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
+
+ESP32 = images.KINDS["ESP32"]
+PROGRAM = """
+import asyncio
+
+from raftnow.raft.message import STALE
+
+
+async def main(cluster):
+    await cluster.set(cluster.me, 1)
+    for place in (1, 2, 3):
+        while not await cluster.get(place, STALE):
+            await asyncio.sleep(0.1)
+    print("all three are here")
+"""
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    """The site, with images that are soon written."""
+    folder = tmp_path_factory.mktemp("site")
+    demo_page.make(folder / "try")
+    install_page.make(folder / "install")
+    (folder / "install" / "images").mkdir()
+    official = flash_bench.small_image(images.get(ESP32).data)
+    (folder / "install" / firmware.file_name("images/official", ESP32)).write_bytes(official)
+    return folder
+
+
+@pytest.fixture
+def bench(request, folder, tmp_path):
+    """Boards with nothing on them: three, or as many as the test says."""
+    path = folder / "install" / "images"
+    with VirtualBoards(tmp_path / "boards", seed=1) as boards:
+        with Bench(boards, getattr(request, "param", 3), path / "official-esp32.bin") as bench:
+            (path / "raftnow-esp32.bin").write_bytes(bench.firmware_image().data)
+            yield bench
+
+
+@pytest.fixture
+def usb(bench, page, folder):
+    """Their cables, for a page that has just been opened."""
+    with WebSerial(bench) as usb, served(folder) as address:
+        usb.install(page.context)
+        page.goto(address + "install/")
+        yield usb
+
+
+def install(page, usb, name):
+    """Press the button for the board of this `name`; returns what the page says in the end."""
+    usb.choice = name
+    page.click("#go")
+    page.wait_for_selector("#go:enabled")
+    return page.inner_text("#trouble") or page.inner_text("#outcome")
+
+
+def save(page, path):
+    """Save the cluster file there."""
+    with page.expect_download() as download:
+        page.click("#save")
+    download.value.save_as(path)
+
+
+def test_boards_become_a_cluster_that_grows_and_runs_a_program(page, usb, bench, tmp_path):
+    file, app = tmp_path / "cluster.toml", tmp_path / "app.py"
+    page.click("#create")
+    page.check("#with-program")
+    page.fill("#source", PROGRAM)
+    for name in bench.names[:2]:
+        assert "It is up" in install(page, usb, name)
+    save(page, file)
+    page.reload()
+    page.set_input_files("#old", file)  # a week later
+    page.check("#with-program")
+    page.fill("#source", PROGRAM)
+    assert "It is up" in install(page, usb, "board3")
+    assert page.locator("#boards li").all_inner_texts() == ["Node 1 ✓", "Node 2 ✓", "Node 3 ✓"]
+    bench.boards.wait_for("board1", "all three are here")
+    save(page, file)
+    app.write_text(PROGRAM)
+    for _ in range(3):  # on a busy PC, boards may answer too late
+        done = bench.run("flash", "--all", "--cluster", file, "--app", app)
+        assert set(re.findall(r"(\d+) files sent", done.stderr)) <= {"0"}, "not the same bytes"
+        if done.returncode == 0:
+            break
+    assert done.stderr.count("up (0 files sent)") == 3, done.stderr
+    key = file.read_text().split('key = "')[1][:64]
+    assert key not in page.evaluate(
+        "JSON.stringify([localStorage, sessionStorage, document.cookie])"
+    )
+
+
+def test_programs_are_compiled_to_the_same_bytes(page, folder):
+    compiled = """async (source) => {
+        const { compile } = await import("../try/compile.js");
+        const [mpy, said] = await compile("app.py", source, ["-O0", "-s", "app.py"]);
+        return mpy ? [...mpy] : said;
+    }"""
+    with served(folder) as address:
+        page.goto(address + "install/")
+        for path in sorted((build.ROOT / "examples").glob("*.py")):
+            here = build.compiled("app.py", path.read_bytes(), "-O0")
+            assert page.evaluate(compiled, path.read_text()) == list(here), path.name
+
+
+@pytest.mark.parametrize("bench", [1], indirect=True)
+def test_a_chip_with_usb_of_its_own_is_another_device_then(page, bench, folder):
+    """The browser has to be asked for it again, but not each time that it restarts."""
+    with WebSerial(bench, OWN_USB) as usb, served(folder) as address:
+        usb.install(page.context)
+        page.goto(address + "install/")
+        page.click("#create")
+        usb.choice = "board1"
+        page.click("#go")
+        # On a busy host, the page asks before the device is there, and the chooser would be empty.
+        wait_until(lambda: usb.is_micropython("board1"))
+        page.click("#choose")
+        page.wait_for_selector("#go:enabled")
+        assert "It is up" in page.inner_text("#outcome"), page.inner_text("#trouble")
+
+
+@pytest.mark.parametrize("bench", [1], indirect=True)
+def test_a_board_without_reset_lines_has_buttons(page, usb):
+    page.click("#create")
+    usb.cut_reset("board1")
+    assert "hold the board's BOOT" in install(page, usb, "board1")
+    usb.press_reset("board1", boot=True)
+    page.click("#go")
+    page.locator("#said").get_by_text("press RESET").wait_for()
+    usb.press_reset("board1")
+    page.wait_for_selector("#go:enabled")
+    assert "It is up" in page.inner_text("#outcome"), page.inner_text("#trouble")
+
+
+@pytest.mark.parametrize("bench", [1], indirect=True)
+def test_an_adapter_without_high_speed_or_reset_lines_works(page, usb):
+    page.click("#create")
+    usb.limit("board1")
+    usb.press_reset("board1", boot=True)
+    assert "115200 baud" in install(page, usb, "board1")
+    usb.press_reset("board1", boot=True)
+    page.click("#go")
+    page.locator("#said").get_by_text("press RESET").wait_for()
+    usb.press_reset("board1")
+    page.wait_for_selector("#go:enabled")
+    assert "It is up" in page.inner_text("#outcome"), page.inner_text("#trouble")
+
+
+@pytest.mark.parametrize("bench", [2], indirect=True)
+def test_what_a_board_had_is_there_until_the_page_is_closed(page, usb, bench, tmp_path):
+    bench.boards.write_files("board1", {"/main.py": "print('a lamp')"})
+    bench.boards.start("board1")
+    page.click("#create")
+    for name in bench.names:
+        assert "It is up" in install(page, usb, name)
+    with page.expect_download() as download:
+        page.click("#saved a")
+    download.value.save_as(tmp_path / "saved.zip")
+    with zipfile.ZipFile(tmp_path / "saved.zip") as saved:
+        assert [name for name in saved.namelist() if name.endswith("/main.py")]
+
+
+# Where cables are pulled, in parts of the bytes that a new board gets: while the page looks what it
+# runs and how it is written, while it is written, and while it gets its files.
+CUTS = (0.001, 0.1, 0.2, 0.4, 0.6, 0.8, 0.92, 0.95, 0.98, 0.999)
+
+
+@pytest.mark.parametrize("bench", [1 + len(CUTS)], indirect=True)
+def test_after_a_pulled_cable_the_next_try_completes(page, usb, bench):
+    page.click("#create")
+    first, *others = bench.names
+    assert "It is up" in install(page, usb, first)
+    for name, part in zip(others, CUTS, strict=True):
+        usb.pull_at(name, int(part * usb.sent(first)))
+        assert "It is up" not in install(page, usb, name)
+        usb.plug(name)
+        assert "It is up" in install(page, usb, name)
+        with contextlib.closing(serial.SerialBoard(bench.boards.port(name))) as board:
+            assert {"/boot.py", "/main.py", "/config.json"} <= board.files().keys()
+        bench.stop(name)
+    members = ["Node %d ✓" % number for number in range(1, 1 + len(bench.names))]
+    assert page.locator("#boards li").all_inner_texts() == members
+
+
+def test_without_a_network_it_says_so_and_tries_again(page, folder):
+    with served(folder) as address:
+        page.goto(address + "install/")
+        page.context.set_offline(True)
+        page.click("#create")
+        page.locator("#trouble").get_by_text("are you online?").wait_for()
+        page.context.set_offline(False)
+        page.click("#create")
+        page.locator("#title").wait_for()
+
+
+def test_a_browser_that_cannot_says_so_first(page, folder):
+    page.add_init_script("delete Navigator.prototype.serial")
+    with served(folder) as address:
+        page.goto(address + "install/")
+        assert "Chrome or Edge" in page.inner_text("#cannot")
+        with pytest.raises(Exception, match="inert|intercepts|Timeout"):
+            page.click("#create", timeout=1000)

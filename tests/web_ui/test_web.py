@@ -1,0 +1,171 @@
+"""The page of a cluster that lives elsewhere: who may see and change it, and what it says if it is
+away."""
+
+import asyncio
+import base64
+
+import pytest
+from aiohttp import WSServerHandshakeError
+from aiohttp.test_utils import TestClient, TestServer
+
+from raftnow.host_ui import web_server as pages
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.demo.demo import Demo
+from rigs.docs.browsing import free_port, leader, serving
+from tests.demo_cluster import DemoCluster
+from tests.waiting import WAIT_S
+
+
+def browsed(script, password=""):
+    """Run `script(browser)`, which has no cookie yet."""
+
+    async def main(cluster):
+        server = pages.Server(cluster.cluster, password)
+        async with TestClient(TestServer(server.app())) as browser:
+            browser.cluster = cluster
+            await script(browser)
+
+    with DemoCluster(threaded=True) as cluster:
+        asyncio.run(main(cluster))
+
+
+def coded(text):
+    return {"Authorization": "Basic " + base64.b64encode(text.encode()).decode()}
+
+
+async def status(browser, path="/", **headers):
+    return (await browser.get(path, headers=headers)).status
+
+
+async def socket(browser, **headers):
+    """A WebSocket as a page of ours opens it."""
+    ours = {"Origin": "http://127.0.0.1:%d" % browser.port}
+    return await browser.ws_connect("/socket", headers=ours | headers)
+
+
+async def until(screen, is_there):
+    """The first picture in which that is there."""
+    while True:
+        picture = (await screen.receive_json(timeout=WAIT_S)).get("picture")
+        if picture and is_there(picture):
+            return picture
+
+
+def test_a_change_is_made_and_a_wrong_one_is_explained():
+    async def script(browser):
+        screen = await socket(browser)
+        await until(screen, lambda picture: picture["places"])
+        for wrong in ("?", "[]", '["_news"]', '["go", []]', '["go", NaN]', '["set", 1, 2]'):
+            await screen.send_str(wrong)
+        await screen.send_json(["set", "2", "34"])
+        picture = await until(screen, lambda picture: picture["places"][2][1] == "34")
+        assert picture["title"] == "Node 1 leads" and len(picture["nodes"]) == 5
+        await screen.send_json(["set", "2", "many"])
+        picture = await until(screen, lambda picture: picture["said"])
+        while picture["said"][0][0] == "good":
+            picture = await until(screen, lambda picture: picture["said"])
+        assert "whole number" in picture["said"][0][1]
+        await screen.send_json(["fault", "mute 1"])
+        picture = await until(screen, lambda picture: picture["said"])
+        assert "only simulated nodes" in picture["said"][0][1]
+
+    browsed(script)
+
+
+@pytest.mark.slow
+def test_a_page_is_told_that_the_cluster_is_away():
+    async def script(browser):
+        screen = await socket(browser)
+        await until(screen, lambda picture: picture["title"] == "Node 1 leads")
+        browser.cluster.network.is_down = True
+        await until(screen, lambda picture: picture["title"] == "No node is heard")
+        picture = await until(screen, lambda picture: picture["trouble"])
+        assert "nothing heard from the collector" in picture["trouble"]
+        browser.cluster.network.is_down = False
+        await until(screen, lambda picture: picture["title"] == "Node 1 leads")
+
+    browsed(script)
+
+
+def test_pages_of_others_neither_see_nor_change_it():
+    async def script(browser):
+        for host, code in (("evil.example:8000", 403), ("localhost:8000", 200), ("[::1]", 200)):
+            assert await status(browser, Host=host) == code
+        for origin in ("http://evil.example", "null", ""):
+            with pytest.raises(WSServerHandshakeError, match="403"):
+                await socket(browser, Origin=origin)
+        page = await browser.get("/")
+        assert page.headers["Content-Security-Policy"] == "frame-ancestors 'none'"
+        for path in ("/presenter.py", "/__init__.py", "/..%2fweb_server.py", "/nothing.js"):
+            assert await status(browser, path) == 404
+
+    browsed(script)
+
+
+def test_others_need_the_password(monkeypatch):
+    monkeypatch.setattr(pages, "GUESS_S", 0.01)
+
+    async def script(browser):
+        for path in ("/", "/socket", "/page.js"):
+            assert await status(browser, path) == 401
+        for text, code in (("me:täglich", 401), ("secret", 401), ("me:secret", 200)):
+            assert await status(browser, **coded(text)) == code
+        await until(await socket(browser), lambda picture: picture["nodes"])  # by the cookie
+
+    browsed(script, "secret")
+
+
+def test_pages_are_few(monkeypatch):
+    monkeypatch.setattr(pages, "PAGES_MAX", 2)
+
+    async def script(browser):
+        first, second = [await socket(browser) for _ in range(2)]
+        await until(second, lambda picture: picture["nodes"])
+        third = await socket(browser)
+        assert (await third.receive()).extra.startswith("Too many pages")
+        await first.close()
+        await until(await socket(browser), lambda picture: picture["nodes"])
+
+    browsed(script)
+
+
+@pytest.mark.slow
+def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
+    port = free_port()
+    away = page.get_by_text("does not answer")
+    with Demo(file=tmp_path / "cluster.toml") as demo, Link.to(demo.cluster) as link:
+        with serving(demo.cluster.path, port) as address:
+            page.goto(address + "#program=abc")
+            first = leader(page)
+            assert page.is_hidden("#start") and page.is_hidden("#tabs"), "a stranger's"
+            page.get_by_role("button", name="2: 0. Change it").click()
+            page.fill("#value", "34")
+            page.keyboard.press("Enter")
+            page.get_by_role("button", name="2: 34. Change it").wait_for()
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
+            page.get_by_role("button", name="Node %d, leader" % first).click()
+            page.get_by_role("button", name="Kill").click()
+            second = leader(page, first)
+        away.wait_for()
+        assert page.locator("body.gone").count() == 1
+        with serving(demo.cluster.path, port):
+            away.wait_for(state="hidden")
+            assert leader(page) == second
+
+
+@pytest.mark.slow
+def test_switches_for_a_tablet_are_chosen_and_named(page, tmp_path):
+    with Demo(file=tmp_path / "cluster.toml") as demo, Link.to(demo.cluster) as link:
+        with serving(demo.cluster.path, free_port()) as address:
+            page.goto(address + "#wall")
+            page.get_by_text("Choose and name").click()
+            name = page.get_by_label("Name of 3")
+            name.fill("Lamps")
+            name.press("Enter")
+            lamps = page.get_by_role("switch")
+            assert lamps.count() == 1 and lamps.text_content() == "Lamps"
+            lamps.click()
+            page.get_by_role("switch", name="Lamps", checked=True).wait_for()
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[3] == 1
+            page.reload()
+            page.get_by_role("switch", name="Lamps", checked=True).wait_for()

@@ -1,0 +1,138 @@
+"""The stand-in for `navigator.serial` behaves as a browser's, and leads to boards."""
+
+import pytest
+
+from raftnow.tools.boards import images
+from rigs.virtual.boards import VirtualBoards
+from tests import flash_bench
+from tests.flash_bench import Bench
+from tests.web_ui.browser import served
+from tests.web_ui.web_serial import CH340, CP2102, WebSerial
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
+
+IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
+
+
+@pytest.fixture
+def boards(tmp_path):
+    with VirtualBoards(tmp_path / "boards", seed=1) as boards:
+        yield boards
+
+
+@pytest.fixture(scope="module")
+def small(tmp_path_factory):
+    """An image that is soon written."""
+    path = tmp_path_factory.mktemp("image") / "small.bin"
+    path.write_bytes(flash_bench.small_image(IMAGE.read_bytes()))
+    return path
+
+
+@pytest.fixture
+def usb(request, page, boards, tmp_path, small):
+    """A WebSerial with two boards, for a page that asks for a port."""
+    chip = getattr(request, "param", CP2102)
+    (tmp_path / "index.html").write_text("<button id=ask>Ask</button><script>%s</script>" % _PAGE)
+    with (
+        served(tmp_path) as address,
+        Bench(boards, 2, small) as bench,
+        WebSerial(bench, chip) as usb,
+    ):
+        usb.install(page.context)
+        page.goto(address)
+        yield usb
+
+
+_PAGE = """
+async function talk(port, bytes, end) {
+  const writer = port.writable.getWriter(), reader = port.readable.getReader();
+  await writer.write(new Uint8Array(bytes));
+  let text = "";
+  while (!text.includes(end)) text += String.fromCharCode(...(await reader.read()).value);
+  writer.releaseLock();
+  reader.releaseLock();
+  return text;
+}
+ask.onclick = async () => self.port = await navigator.serial.requestPort().catch(String);
+const said = (promise) => promise.then(() => "done", String);
+const early = said(navigator.serial.requestPort()); // before a click
+const events = [];
+for (const type of ["connect", "disconnect"])
+  navigator.serial.addEventListener(type, ({ target }) => events.push([type, target === port]));
+async function reset(port, dtr) {
+  await port.setSignals({ dataTerminalReady: false, requestToSend: true });
+  await port.setSignals({ dataTerminalReady: dtr, requestToSend: false });
+}
+"""
+_PROMPT = "talk(port, [13, 3, 3, 1], 'raw REPL')"
+_LOST = "NetworkError: The device has been lost."
+
+
+def _ask(page, usb, choice):
+    usb.choice = choice
+    page.evaluate("self.port = null")
+    page.click("#ask")
+    page.wait_for_function("port")
+
+
+def test_a_browser_reaches_the_boards_that_flash_is_tested_with(page, usb, boards):
+    assert "SecurityError" in page.evaluate("early")
+    _ask(page, usb, None)
+    assert page.evaluate("port") == "NotFoundError: No port selected by the user."
+    _ask(page, usb, "board1")
+    assert page.evaluate("port.getInfo()") == {"usbVendorId": 0x10C4, "usbProductId": 0xEA60}
+    boards.start("board1")
+    boards.wait_for("board1", ">>>")
+    page.evaluate("port.open({baudRate: 115200})")
+    assert "CTRL-B to exit" in page.evaluate(_PROMPT)
+    # DTR and RTS bring it into its bootloader, which answers a SYNC, and back.
+    page.evaluate("reset(port, true)")
+    assert "waiting for download" in page.evaluate("talk(port, [], 'download')")
+    assert boards.state("board1") == "off"
+    sync = [0xC0, 0, 8, 36, 0, 0, 0, 0, 0, 7, 7, 18, 32, *[0x55] * 32, 0xC0]
+    assert page.evaluate("(bytes) => talk(port, bytes, '\\xc0\\x01\\x08')", sync)
+    page.evaluate("reset(port, false)")
+    assert "SPI_FAST_FLASH_BOOT" in page.evaluate("talk(port, [], '>>>')")
+    assert boards.state("board1") == "on"
+
+
+def test_a_port_has_the_limits_of_a_real_one(page, usb, boards):
+    def said(code):
+        return page.evaluate("said(%s)" % code)
+
+    _ask(page, usb, "board1")
+    boards.start("board1")
+    assert said("port.open({})").startswith("TypeError")
+    assert said("port.close()") == "InvalidStateError: The port is already closed."
+    assert said("port.open({baudRate: 115200})") == "done"
+    assert said("port.open({baudRate: 115200})") == "InvalidStateError: The port is already open."
+    with page.expect_popup() as opened:
+        page.evaluate("void open(location)")
+    tab = opened.value
+    tab.evaluate("navigator.serial.getPorts().then(([port]) => { self.port = port; })")
+    refused = "NetworkError: Failed to open serial port."
+    assert tab.evaluate("said(port.open({baudRate: 115200}))") == refused
+    page.evaluate("self.reader = port.readable.getReader()")
+    assert said("port.close()").startswith("TypeError")
+    page.evaluate("() => void (self.lost = said(reader.closed))")
+    usb.pull("board1")
+    assert page.evaluate("lost") == _LOST and page.evaluate("port.readable") is None
+    page.evaluate("reader.releaseLock()")
+    assert said("port.close()") == "done"
+    assert said("port.open({baudRate: 115200})") == refused
+    usb.plug("board1")
+    page.wait_for_function("events.length > 1")
+    assert page.evaluate("events") == [["disconnect", True], ["connect", False]]
+
+
+@pytest.mark.parametrize("usb", [CH340], indirect=True)
+def test_without_a_serial_number_a_permission_ends_with_the_cable(page, usb):
+    _ask(page, usb, "board1")
+    page.evaluate("port.open({baudRate: 115200})")
+    page.evaluate("() => void (self.lost = said(port.readable.getReader().closed))")
+    usb.pull("board1")
+    assert page.evaluate("lost") == _LOST
+    closed = "InvalidStateError: The port is already closed."
+    assert page.evaluate("said(port.close())") == closed
+    usb.plug("board1")
+    assert page.evaluate("navigator.serial.getPorts()") == []

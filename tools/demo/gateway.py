@@ -1,0 +1,57 @@
+"""The home of simulated nodes: Wi-Fi that always works, and a real MQTT broker."""
+
+import socket
+from urllib.parse import urlsplit
+
+from raftnow.tools.demo.running_demo import DemoError
+
+_PORT = 1883
+
+
+def home(broker: str, port: int, **others) -> dict:
+    """The home's section of the cluster file."""
+    router = {"wifi": "home", "wifi_password": "at the door"}
+    return router | {"broker": broker, "port": port} | others
+
+
+def home_at(broker: str) -> dict:
+    """The same for a broker that is written as user:password@address:port. Raises DemoError."""
+    try:
+        parts = urlsplit("//" + broker)
+        if not parts.hostname:
+            raise ValueError("no address")
+        address = socket.gethostbyname(parts.hostname)
+        port = parts.port or _PORT
+    except (OSError, ValueError) as error:
+        what = "cannot find the broker %s (%s): write user:password@address"
+        raise DemoError(what % (broker, error)) from None
+    user = {"user": parts.username, "password": parts.password or ""} if parts.username else {}
+    return home(address, port, **user)
+
+
+class Router:
+    """Instead of firmware.gateway.wifi.Router, for a simulated `node`."""
+
+    def __init__(self, node):
+        self._node = node
+        self._is_in = False
+
+    def join(self):
+        self._is_in = True
+
+    def is_in(self):
+        return self._is_in
+
+    def why_not(self):
+        return 0
+
+    def settle(self):
+        return self._node.channel
+
+    def leave(self, channel):
+        self._is_in = False
+
+    def connect(self, host, port):
+        from raftnow.firmware.gateway.mqtt import Stream  # a browser has no sockets
+
+        return Stream(host, port)
