@@ -23,7 +23,7 @@ class Room(VirtualCluster):
         super().__init__("test-patch", len(NODES))
         self.folder = folder
 
-    def changed(self, name, text, path="raft/log.py", head="    def __init__(self):\n"):
+    def changed(self, name, text, path="raft/log.py", head="    def __init__(self) -> None:\n"):
         """Our sources, but what begins with `head` does this first; by default each new log."""
         root = self.folder / name
         for part in FOLDERS:
