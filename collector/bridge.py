@@ -23,7 +23,7 @@ _NONCE_MS = const(4000)  # between two nonces; the one before stays valid for as
 
 
 class _Subscriber:
-    """The program `name` of a PC, at `address`."""
+    """The client `name` of a PC, at `address`."""
 
     def __init__(self, name, address):
         self.name = name
@@ -117,7 +117,7 @@ class Collector:
         self._tell(protocol.prove(subscriber.name, nonce), subscriber.address)
 
     def _nonce_for(self, subscriber, at_ms):
-        """The nonce for that program at `at_ms`. It is computed, not saved: so strangers cannot
+        """The nonce for that client at `at_ms`. It is computed, not saved: so strangers cannot
         fill the memory."""
         whose = "%r %d" % (subscriber.address, at_ms // _NONCE_MS)
         digest = sha256(self._secret + subscriber.name + whose.encode()).digest()

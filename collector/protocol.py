@@ -12,7 +12,7 @@ Every datagram begins with `RN`, a version and a kind. All numbers are little-en
 | SEND | PC -> collector | signed: one frame, 28..250 bytes, to put on the air |
 | REFUSED | collector -> PC | reason u8: why a SEND did not go on the air |
 
-A signed datagram has the program's name (4 bytes, random at each start), the nonce (8 bytes), a
+A signed datagram has the client's name (4 bytes, random at each start), the nonce (8 bytes), a
 number u32 that grows, the content, and a tag: 8 bytes of an HMAC-SHA256 over everything before. The
 nonce is only for this name at this address, for 4 to 8 s. So the collector serves nobody without
 the key, and a recorded datagram has no effect. No answer is longer than its question until the PC
@@ -69,7 +69,7 @@ REFUSED_TEXTS = {
     TOO_FAST: "too many frames for the collector: slow down",
     BAD_LENGTH: "a frame has 28 to 250 bytes",
     RADIO_FAILED: "the collector's radio did not take the frame",
-    FULL: "the collector serves %d programs already: close one of them" % SUBSCRIBERS_MAX,
+    FULL: "the collector serves %d clients already: close one of them" % SUBSCRIBERS_MAX,
     WRONG_KEY: "wrong key: is this the newest file of the collector's cluster?",
 }
 
@@ -87,7 +87,7 @@ def kind_of(datagram):
 
 
 def find(cluster, name):
-    """A FIND datagram; `cluster`: hash of its title; `name`: of the program that asks."""
+    """A FIND datagram; `cluster`: hash of its title; `name`: of the client that asks."""
     return head(FIND) + pack("<H", cluster) + name + bytes(6)
 
 
@@ -124,7 +124,7 @@ def frame_length_ok(length):
 
 
 def welcome(signer, name, number, ticks_ms, channel, nonce):
-    """A WELCOME datagram for program `name`. It answers the program's datagram `number`."""
+    """A WELCOME datagram for client `name`. It answers the client's datagram `number`."""
     begin = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel) + nonce
     return _with_tag(signer, begin)
 

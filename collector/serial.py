@@ -1,8 +1,8 @@
 """Sends datagrams over a serial line, between the text that the board prints.
 
-    7E | address of a program on the PC, 6 bytes | datagram | CRC-32, little-endian | 7E
+    7E | address of a client on the PC, 6 bytes | datagram | CRC-32, little-endian | 7E
 
-An empty datagram stands for the one before: so a datagram for several programs is sent only once.
+An empty datagram stands for the one before: so a datagram for several clients is sent only once.
 7D, 7E, and bytes with a meaning for a terminal are escaped: 7D, then the byte with bit 5 flipped.
 Bytes between two 7E without a valid CRC are text. Board and PC both use this module.
 """
@@ -24,7 +24,7 @@ _CRC_SIZE = const(4)
 
 
 def wrap(address, datagram):
-    """The bytes to send for a `datagram` to or from the program at `address`."""
+    """The bytes to send for a `datagram` to or from the client at `address`."""
     data = address + bytes(datagram)
     data += crc32(data).to_bytes(_CRC_SIZE, "little")
     data = data.replace(_ESCAPE, b"\x7d\x5d")

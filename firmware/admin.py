@@ -12,10 +12,10 @@ MEMBERS = const(1)
 COUNTS = const(2)  # firmware.health.counts
 NEIGHBOURS = const(3)  # firmware.radio.neighbours
 WEAR = const(4)  # firmware.health.counts
-PROGRAM = const(5)  # firmware.programs.current
+APP_STATUS = const(5)  # firmware.apps.current
 HOME = const(6)  # firmware.gateway.gateway
-PIECES = const(7)  # the PIECE of program `request` that begins at `offset`
-FIRMWARE = const(8)  # which sources it was made from (firmware.programs.patches)
+PIECES = const(7)  # the PIECE of app `request` that begins at `offset`
+FIRMWARE = const(8)  # which sources it was made from (firmware.apps.patches)
 
 # What an ORDER asks the leader to do.
 ORDER_TRANSFER = const(1)

@@ -7,7 +7,7 @@ mean. These are their positions in it. In every field, 0 means none.
 from raftnow.raft.message import const
 
 CHANNEL = const(0)  # the radio channel (firmware.radio.channels)
-APP = const(1)  # number of the app that all nodes run (firmware.programs.current)
+APP = const(1)  # number of the app that all nodes run (firmware.apps.current)
 PREVIOUS_APP = const(2)  # number of the app to return to if that one fails
 PATCH = const(3)  # number of the patch to the firmware
 GATEWAY = const(4)  # the active MQTT gateway: node id | number of its appointment << 8

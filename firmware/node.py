@@ -11,7 +11,7 @@ from raftnow.firmware.health.housekeeping import Garbage, RadioCheck
 from raftnow.firmware.membership.recovery import MustRejoin
 from raftnow.raft.message import NOBODY, const
 
-_WAIT_MAX_MS = const(10)  # then other tasks, such as the program's, get their turn
+_WAIT_MAX_MS = const(10)  # then other tasks, such as the app's, get their turn
 _AWAKE_MS = const(3)  # if there is more to do so soon, a longer sleep would miss it
 # Bytes, on nodes that may serve the home's broker. More garbage splits the free memory into short
 # pieces. For a long object, the heap then takes memory that Wi-Fi needs.
@@ -36,9 +36,9 @@ class Node:
         self._is_quiet = driver.is_quiet
         self._radio_check = RadioCheck(radio)
 
-    def run(self, program):
-        """Run until this node is to run another program than `program`."""
-        while self.driver.programs.runs == program:
+    def run(self, app):
+        """Run until this node is to run another app than `app`."""
+        while self.driver.apps.runs == app:
             self.step()
 
     def stop(self):

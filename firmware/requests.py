@@ -20,7 +20,7 @@ class Requests:
     Args:
         replica: A firmware.replica.Replica.
         status: A firmware.status.Status.
-        programs: A firmware.programs.current.AppManager.
+        apps: A firmware.apps.current.AppManager.
         channels: A firmware.radio.channels.Channels, or None.
         gateway: A firmware.gateway.gateway.Gateway, or None.
         neighbours: A firmware.radio.neighbours.Neighbours.
@@ -34,7 +34,7 @@ class Requests:
         replica,
         *,
         status,
-        programs,
+        apps,
         channels,
         gateway,
         neighbours,
@@ -44,7 +44,7 @@ class Requests:
     ):
         self._replica = replica
         self._status = status
-        self._programs = programs
+        self._apps = apps
         self._channels = channels
         self._gateway = gateway
         self._neighbours = neighbours
@@ -77,7 +77,7 @@ class Requests:
             except ValueError:
                 return admin.NOT_A_VOTER
         elif message.order == admin.ORDER_RESTART:
-            self._programs.restart(message.member)
+            self._apps.restart(message.member)
         elif message.order not in _ORDERS:
             return admin.BAD_ORDER
         elif raft.role != codes.LEADER:
@@ -87,9 +87,9 @@ class Requests:
                 if message.order in _CHANGES:
                     membership.order(raft, message.member, _CHANGES[message.order])
                 elif message.order in (admin.ORDER_RUN, admin.ORDER_PATCH):
-                    self._programs.order(message.order, message.member)
+                    self._apps.order(message.order, message.member)
                 elif message.order == admin.ORDER_FAILS:
-                    self._programs.note_failure(message.sender, message.member)
+                    self._apps.note_failure(message.sender, message.member)
                 elif message.order == admin.ORDER_SERVES:
                     if self._gateway is not None:
                         self._gateway.hear(message.src, message.member)
@@ -110,7 +110,7 @@ class Requests:
         replica = self._replica
         dst, request, offset, part = message.src, message.request, message.offset, message.part
         if part == admin.PIECES:
-            self._programs.deployment().on_poll(message)
+            self._apps.deployment().on_poll(message)
             return
         if message.level == codes.STALE:
             self._send_status(dst, request, part, offset, now_ms)
@@ -135,12 +135,12 @@ class Requests:
         elif part == admin.NEIGHBOURS:
             self._neighbours.listen()
             image = self._neighbours.encode()
-        elif part == admin.PROGRAM:
-            image = self._programs.status(now_ms)
+        elif part == admin.APP_STATUS:
+            image = self._apps.status(now_ms)
         elif part == admin.HOME:
             image = b"" if self._gateway is None else self._gateway.told()
         elif part == admin.FIRMWARE:
-            from raftnow.firmware.programs import patches
+            from raftnow.firmware.apps import patches
 
             image = patches.status()
         else:

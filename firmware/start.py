@@ -19,7 +19,7 @@ from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ringstore import RingStore
 from raftnow.firmware.storage.store import JournalDamaged
 
-_PROGRAMS = ("app.py", "app.mpy")
+_APPS = ("app.py", "app.mpy")
 
 
 def start(collect):
@@ -42,19 +42,19 @@ def start(collect):
 
 
 def _run(node):
-    """Run the node, and beside it the program that this node is to run, if there is one."""
-    replica, programs = node.driver.replica, node.driver.programs
+    """Run the node, and beside it the app that this node is to run, if there is one."""
+    replica, apps = node.driver.replica, node.driver.apps
     is_start = True
     try:
         while True:
-            if programs.runs or _has_program():
-                # With asyncio, which only programs need.
-                from raftnow.firmware.programs.board_runner import BoardPlatform
+            if apps.runs or _has_app():
+                # With asyncio, which only apps need.
+                from raftnow.firmware.apps.board_runner import BoardPlatform
 
-                BoardPlatform(node, replica, programs, is_start).run_until_replaced()
+                BoardPlatform(node, replica, apps, is_start).run_until_replaced()
             else:
-                programs.started("")
-                node.run(programs.runs)
+                apps.started("")
+                node.run(apps.runs)
             is_start = False
     finally:
         node.stop()
@@ -119,6 +119,6 @@ def _light(pin, is_low):
     return lambda on: led.value(on != is_low)
 
 
-def _has_program():
-    """True if this node has a program of its own (firmware.programs.board_runner)."""
-    return any(name in os.listdir("/") for name in _PROGRAMS)
+def _has_app():
+    """True if this node has an app of its own (firmware.apps.board_runner)."""
+    return any(name in os.listdir("/") for name in _APPS)

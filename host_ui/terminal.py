@@ -25,7 +25,7 @@ VALUE_WIDTH = 5
 LETTERS_MAX = 12  # of a name, or a value
 EVENT_FIELDS = ("type", "node")
 COLOURS = {"alarm": "bold red", "silent": "red", "role": "bold yellow", "election": "yellow"}
-COLOURS |= {"program": "red", "reboot": "yellow", "commit": "green", "back": "green"}
+COLOURS |= {"app": "red", "reboot": "yellow", "commit": "green", "back": "green"}
 
 
 class Terminal(App):

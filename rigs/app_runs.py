@@ -17,7 +17,7 @@ from raftnow.firmware.storage import nvs
 from raftnow.raft.message import FORWARD, LEADER, ORDER
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import EPOCH_MS
-from raftnow.tools.boards.program import pack
+from raftnow.tools.boards.apps import pack
 from raftnow.tools.demo.gateway import home
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim import campaign, endurance
@@ -145,13 +145,13 @@ class _Node(LiveNode):
         if self._router.listens() and frame[1:2] != _LOST_TYPES.get(self.world.outage):
             super().hear(frame, rssi)
 
-    def run_program(self, driver) -> None:
+    def run_app(self, driver) -> None:
         note = self.world.note
         overdue_ms = driver.codec.clock(self.clock_ms()) - EPOCH_MS
         note("epoch_transfer", self._has_waited and overdue_ms < 0)
         self._has_waited = overdue_ms > _MINUTE_MS and driver.raft.role == LEADER
-        note("app_rollback", driver.programs.rollback_error)
-        super().run_program(driver)
+        note("app_rollback", driver.apps.rollback_error)
+        super().run_app(driver)
 
     def is_gateway(self) -> bool:
         """True if the node is up, and believes that it is appointed."""
@@ -260,7 +260,7 @@ class FuzzedWorld(AppWorld):
             self.run(ms)
             self._begin_outage("")
             self.heal()
-        self.note("app_stable", any(b.identity.numbers.get(nvs.GOOD_PROGRAM) for b in self.alive()))
+        self.note("app_stable", any(b.identity.numbers.get(nvs.GOOD_APP) for b in self.alive()))
         settle(self)
         self._demand_app("last")
         self._demand_gateway()

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 import typer
 
-from raftnow.host_ui.client.programs import AppStatus
+from raftnow.host_ui.client.apps import AppStatus
 from raftnow.host_ui.client.requests import DONE, Reading
 from raftnow.raft.message import LEARNER, LINEARIZABLE, VOTER
-from raftnow.tools.cli import programs
+from raftnow.tools.cli import apps
 
 OLD, NEW = 11, 22
 ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
@@ -37,7 +37,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
         client=SimpleNamespace(read=read),
     )
     with pytest.raises((typer.Exit, SystemExit)) as ended:
-        programs.change(link, list(ROLES), list(holders), NEW)
+        apps.change(link, list(ROLES), list(holders), NEW)
     code = ended.value.code if ended.type is SystemExit else ended.value.exit_code
     return code, "".join(capsys.readouterr())
 

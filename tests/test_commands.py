@@ -18,8 +18,8 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, Writer, header, pack
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
+from raftnow.tools.cli import apps, database, faults, view
 from raftnow.tools.cli import common as commands
-from raftnow.tools.cli import database, faults, programs, view
 from raftnow.tools.cli import main as cli
 from tests.demo_cluster import DemoCluster
 
@@ -79,7 +79,7 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 
 
 @pytest.mark.parametrize("words", LOOKS)
-@pytest.mark.parametrize("why", ["serves 4 programs already", "wrong key", "only another cluster"])
+@pytest.mark.parametrize("why", ["serves 4 clients already", "wrong key", "only another cluster"])
 def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch, words, why):
     if words != "status":  # it looks for a shorter time than a silent collector has
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
@@ -87,7 +87,7 @@ def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch,
     for module, name in ((database, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
         monkeypatch.setattr(module, name, 4)
     known = Cluster.load()
-    if "4 programs" in why:
+    if "4 clients" in why:
         monkeypatch.setattr(protocol, "SUBSCRIBERS_MAX", 0)
     elif "key" in why:
         known.key = bytes(32)
@@ -113,7 +113,7 @@ ESCAPE = "\x1b]0;mine\x07\x9b2J"  # renames the window, and clears it
 
 
 def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypatch, capsys):
-    """The text may come from a scenario, a recording, a backup, a cluster file, or a program."""
+    """The text may come from a scenario, a recording, a backup, a cluster file, or an app."""
 
     def told(*words):
         monkeypatch.setattr("sys.argv", ["raftnow", *words])
@@ -129,7 +129,7 @@ def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypa
     Writer("one.raftlog", [header(1, 1), note]).close()
     known = (tmp_path / "cluster.toml").read_text()
     (tmp_path / "other.toml").write_text("%s = 1\n%s" % (json.dumps(ESCAPE), known))
-    monkeypatch.setattr(programs, "lines", lambda found: ["node 1  " + ESCAPE])
+    monkeypatch.setattr(apps, "lines", lambda found: ["node 1  " + ESCAPE])
     for words in (
         "play story.txt",
         "play wrong.txt",

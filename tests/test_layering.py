@@ -15,7 +15,7 @@ from raftnow.tools.build import FOLDERS, HOST_ONLY, ROOT, firmware_files, runtim
 BUILT_INS = {"micropython", "struct", "hashlib", "cryptolib", "binascii", "array", "errno"}
 CHIP = {"asyncio", "esp32", "espnow", "gc", "json", "machine", "network", "os", "random", "select"}
 CHIP |= {"socket", "struct", "sys", "time", "binascii", "io", "vfs"} | BUILT_INS
-CHIP |= {"builtins"}  # firmware.programs.patches changes how modules are imported
+CHIP |= {"builtins"}  # firmware.apps.patches changes how modules are imported
 CHIP |= {"collections", "typing"}  # only for type checkers; boards do not import them
 BOARD_FILES = [ROOT / "boot.py"] + sorted(
     path
@@ -169,6 +169,6 @@ def test_code_between_steps_changes_the_core_only_through_the_replica():
     wrong = "self._raft.share(x); raft.outbox.add(x); raft.role = 1; replica.reads.begin(x)"
     assert len(unnoticed_changes(wrong)) == 4
     paths = [ROOT / "firmware/cluster.py", ROOT / "firmware/node.py"]
-    paths += [*ROOT.glob("firmware/gateway/*.py"), *ROOT.glob("firmware/programs/*runner.py")]
+    paths += [*ROOT.glob("firmware/gateway/*.py"), *ROOT.glob("firmware/apps/*runner.py")]
     for path in paths:
         assert unnoticed_changes(path.read_text()) == [], "%s: use Replica.for_update" % path.name

@@ -113,8 +113,8 @@ def run_source(source: str) -> list[str]:
 
 POWERS_DOWN = """
 import machine
-from raftnow.firmware.programs.board_runner import BoardPlatform
-from raftnow.firmware.programs.runner import Run
+from raftnow.firmware.apps.board_runner import BoardPlatform
+from raftnow.firmware.apps.runner import Run
 
 class Driver:
     raft = None
@@ -138,7 +138,7 @@ def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
 
 INTERRUPTS = """
 import micropython
-from raftnow.firmware.programs import stopper
+from raftnow.firmware.apps import stopper
 
 micropython.kbd_intr(3)
 try:

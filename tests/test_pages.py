@@ -61,7 +61,7 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
         check(words)
 
 
-@pytest.mark.parametrize("page", ["try-it", "your-program", "run-a-cluster", "teaching"])
+@pytest.mark.parametrize("page", ["try-it", "your-app", "run-a-cluster", "teaching"])
 @pytest.mark.slow
 def test_commands_do_what_the_page_says(page, tmp_path, monkeypatch):
     """They run one after another, with the demo that the page starts."""

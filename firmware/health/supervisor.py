@@ -64,7 +64,7 @@ def run(start):
         patch = get_crashes().get(nvs.PATCH)
         if patch > 0:
             start_watchdog(10)  # the patch may block the board
-            from raftnow.firmware.programs import patches
+            from raftnow.firmware.apps import patches
 
             get_crashes().set(nvs.PATCH, patches.install(patch))
         run, why = start()
@@ -86,7 +86,7 @@ def run(start):
 
 
 def log_error(error, whose=""):
-    """Print and log an exception. `whose`: the program that raised it, if it was no crash."""
+    """Print and log an exception. `whose`: the app that raised it, if it was no crash."""
     sys.print_exception(error)
     text = whose + repr(error)[:_REPR_MAX]
     _log(text, lambda stream: sys.print_exception(error, stream))

@@ -32,7 +32,7 @@ class Identity:
         """Save that a journal was begun. A board does this at each start: flashing MicroPython
         erases NVS, but not the journal. Raises OSError if there is no room."""
         if not self.numbers.set(_JOINED, 1):
-            raise OSError("NVS is full: erase what a program has saved there")
+            raise OSError("NVS is full: erase what an app has saved there")
 
     def channel(self):
         """The saved channel, 0 if there is none."""

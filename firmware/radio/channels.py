@@ -13,8 +13,8 @@ A collector whose router has changed its channel cannot follow the cluster. It s
 Nodes that follow a leader visit other channels now and then, more often if a collector is missing,
 and tell the leader where it is.
 
-A program may join a router's network. Then the router decides the channel: this node visits no
-others, and returns to the cluster's channel when the program has left the network.
+An app may join a router's network. Then the router decides the channel: this node visits no
+others, and returns to the cluster's channel when the app has left the network.
 
 DISCOVER and ANNOUNCE have a key of their own, which collectors have too (raft.auth). So they verify
 nobody for other frames, and there is a separate `Peers` for them.

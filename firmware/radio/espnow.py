@@ -85,7 +85,7 @@ class Radio:
 
     def tune(self, channel):
         """Change to `channel`, also for frames that wait to be sent. Returns False if that is
-        impossible: the node's program is in a router's network on another channel, or looks for a
+        impossible: the node's app is in a router's network on another channel, or looks for a
         router."""
         try:
             if self._wlan.isconnected():

@@ -1,8 +1,8 @@
-"""The files of a board, and a reserve on its flash for the next program.
+"""The files of a board, and a reserve on its flash for the next app.
 
-A program may fill the flash. The program that corrects this comes by radio, and needs room, too. So
-some files reserve one block each. If the flash is full, the new program deletes one of them each
-time that it needs a block, and uses that at once, before the running program can.
+An app may fill the flash. The app that corrects this comes by radio, and needs room, too. So
+some files reserve one block each. If the flash is full, the new app deletes one of them each
+time that it needs a block, and uses that at once, before the running app can.
 """
 
 import os
@@ -11,7 +11,7 @@ from raftnow.raft.message import const
 
 FULL = const(28)  # the errno of a full flash, for which MicroPython has no name
 _RESERVE = "reserve."
-_COUNT = const(7)  # blocks: the longest program, and what firmware.programs.deploy leaves free
+_COUNT = const(7)  # blocks: the longest app, and what firmware.apps.deploy leaves free
 _BLOCK_KB = const(4)
 _PIECES = const(16)  # a block is written in this many pieces, to save memory
 
@@ -25,7 +25,7 @@ class Files:
     rename = staticmethod(os.rename)
 
     def free_kb(self):
-        """KB that a new program can use, the reserve included."""
+        """KB that a new app can use, the reserve included."""
         block, _, _, free = os.statvfs("/")[:4]
         return min(block * free // 1024 + self.reserve_kb(), 0xFFFF)
 

@@ -1,9 +1,9 @@
 """Whole numbers that survive a power cut, in the NVS of the ESP32, apart from the file system."""
 
-# PROGRAM: the program that the cluster runs; GOOD_PROGRAM: the last one that ran well for a minute.
+# APP: the app that the cluster runs; GOOD_APP: the last one that ran well for a minute.
 # PATCH: the patch to the firmware, negative if it is not used; GOOD_PATCH: the last one with which
 # this board has found a leader.
-PROGRAM, GOOD_PROGRAM, PATCH, GOOD_PATCH = "program", "good program", "patch", "good patch"
+APP, GOOD_APP, PATCH, GOOD_PATCH = "program", "good program", "patch", "good patch"
 
 
 class Numbers:
@@ -23,7 +23,7 @@ class Numbers:
 
     def set(self, name, value):
         """Save number `name`; returns when that is durable. Writes only if it changes. Returns
-        False if there is no room: a program may have filled NVS, and the board must go on."""
+        False if there is no room: an app may have filled NVS, and the board must go on."""
         if self.get(name) != value:
             try:
                 self._nvs.set_i32(name, value)

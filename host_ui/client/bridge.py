@@ -1,6 +1,6 @@
 """`raftnow bridge`: connects a collector on a serial port to a UDP port of this PC.
 
-Each datagram goes over the serial line unchanged, with the address of its program
+Each datagram goes over the serial line unchanged, with the address of its client
 (collector/serial.py).
 """
 
@@ -43,7 +43,7 @@ def run(port, host, udp_port, say, until=lambda: False):
         pending, last, asked_s = b"", b"", None
         while not until():
             wrapped = b""
-            with contextlib.suppress(OSError):  # nothing came, or a program on Windows has ended
+            with contextlib.suppress(OSError):  # nothing came, or a client on Windows has ended
                 datagram, (asker, asker_port) = udp.recvfrom(DATAGRAM_MAX)
                 wrapped = wrap(socket.inet_aton(asker) + asker_port.to_bytes(2, "big"), datagram)
                 asked_s = asked_s or time.monotonic()

@@ -21,7 +21,7 @@ from raftnow.collector import protocol
 from raftnow.firmware import faults
 from raftnow.firmware.admin import DATABASE, ORDER_PATCH, ORDER_RESTART, ORDER_RUN
 from raftnow.firmware.admin_names import ORDER_TEXTS
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE
+from raftnow.firmware.apps.app_files import FREE_IN_PIECE
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.database import CHANGES, Place, Value, command_text
 from raftnow.host_ui.client.faults import FAULT_TEXTS
@@ -205,7 +205,7 @@ class Client:
 
     def order(self, node: int, order: int, target: int, now_ms: int) -> Command:
         """Send `order` (one of ORDER_TEXTS) to the leader `node`; return the Command. `target`: the
-        node, channel or number of a program that it is about.
+        node, channel or number of an app that it is about.
 
         Raises ValueError if a number is out of range.
         """
@@ -214,13 +214,13 @@ class Client:
         words = "%s: %d" % (ORDER_TEXTS[order], target)
         return self._start(node, now_ms, words, target=target, order=order)
 
-    def piece(self, program: int, image: bytes, offset: int, now_ms: int) -> int:
-        """Send all nodes the next part of a program: as much of `image` after `offset` as fits
+    def piece(self, app: int, image: bytes, offset: int, now_ms: int) -> int:
+        """Send all nodes the next part of an app: as much of `image` after `offset` as fits
         into a frame. Returns the length of the frame."""
         message = Message()
         message.type = PIECE
         message.dst = EVERYONE
-        message.digest = program
+        message.digest = app
         message.total = len(image)
         message.offset = offset
         message.data = image[offset : offset + FREE_IN_PIECE]
@@ -248,7 +248,7 @@ class Client:
         self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = DATABASE
     ) -> Reading:
         """Read from node `node`, with `level` STALE, LINEARIZABLE or LEASE; return the Reading.
-        `part`: DATABASE, MEMBERS, or COUNTS, NEIGHBOURS, WEAR or PROGRAM of that node. Raises
+        `part`: DATABASE, MEMBERS, or COUNTS, NEIGHBOURS, WEAR or APP_STATUS of that node. Raises
         ValueError for a wrong id."""
         return self._reads.start(node, now_ms, level, part)
 

@@ -28,7 +28,7 @@ OWN_ENTRIES = {
     NOOP: "the first entry of a new leader",
     CONFIGURATION: "the members of the cluster",
     OPEN_SESSION: "a client opens a session",
-    SHARED: "settings of all nodes: the channel, the program, which node serves the broker",
+    SHARED: "settings of all nodes: the channel, the app, which node serves the broker",
 }
 _NOTHING = "nothing"
 
@@ -105,7 +105,7 @@ def read_place(text: str) -> Place:
 
 
 def read_values(what: str, present: Value, *texts: str) -> list[Value]:
-    """The values of a change (one of CHANGES) from `texts` that a person or another program has
+    """The values of a change (one of CHANGES) from `texts` that a person or another client has
     written. The place holds `present`, and keeps its type. In an empty place, digits become a
     number. Raises ValueError."""
     names = ("expected value", "value")[-len(texts) :]

@@ -407,7 +407,7 @@ class Link:
 
     def order(self, order, target, timeout_s):
         """Send `order` (of firmware.admin) to the leader, and wait until it has begun.
-        `target`: the node, channel or number of a program that it is about.
+        `target`: the node, channel or number of an app that it is about.
 
         Raises LinkError if the leader refuses, or does not answer in `timeout_s`; ValueError for a
         wrong id.

@@ -8,21 +8,21 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raftnow.firmware.admin import (
+    APP_STATUS,
     COUNTS,
     DATABASE,
     FIRMWARE,
     HOME,
     MEMBERS,
     NEIGHBOURS,
-    PROGRAM,
     WEAR,
 )
 from raftnow.firmware.gateway.gateway import read_status
 from raftnow.firmware.health import counts
 from raftnow.firmware.radio import neighbours
 from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.host_ui.client.apps import AppStatus
 from raftnow.host_ui.client.database import contents, database_of
-from raftnow.host_ui.client.programs import AppStatus
 from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_node
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
@@ -35,7 +35,7 @@ EVERY_MS = 2000  # each node is polled this often: acks do not contain role, vot
 AGAIN_MS = 300  # before a node with news is polled again
 AIRTIME_SHARE = 0.02
 HEARD_LATELY_MS = 1000
-TURNS = (PROGRAM, MEMBERS, WEAR)  # what to ask for, in turn, if the database is known
+TURNS = (APP_STATUS, MEMBERS, WEAR)  # what to ask for, in turn, if the database is known
 
 # How to decode what is not the database.
 _READ = {
@@ -43,7 +43,7 @@ _READ = {
     COUNTS: counts.decode,
     NEIGHBOURS: neighbours.decode,
     WEAR: counts.decode_wear,
-    PROGRAM: AppStatus.read,
+    APP_STATUS: AppStatus.read,
     HOME: read_status,
     FIRMWARE: bytes,
 }

@@ -27,7 +27,7 @@ class Command:
     """One change, order or fault. `state` and the fields after it change until it has `finished`.
 
     `words` say what it does. A change has `data`, a command of the state machine. An order is one
-    of ORDER_TEXTS, about `target`, a node, channel or program, and is done when the leader accepts
+    of ORDER_TEXTS, about `target`, a node, channel or app, and is done when the leader accepts
     it. A fault is done when its node accepts it. `node` is the node that was asked last; None:
     there was no leader yet.
     """

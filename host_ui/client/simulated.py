@@ -36,13 +36,13 @@ class State(NamedTuple):
     nodes: dict[int, list[dict[str, Any]] | None]
 
     def datagram(self, signer, name: bytes) -> bytes:
-        """The datagram for the program `name`; `signer`: see `protocol.authenticator`."""
+        """The datagram for the client `name`; `signer`: see `protocol.authenticator`."""
         said = json.dumps(self).encode()
         return protocol.signed(signer, STATE, name, bytes(protocol.NONCE_SIZE), 0, said)
 
     @classmethod
     def read(cls, datagram: bytes, signer, name: bytes) -> "State | None":
-        """Decode a datagram; None if it is damaged, not signed, or not for the program `name`."""
+        """Decode a datagram; None if it is damaged, not signed, or not for the client `name`."""
         end = len(datagram) - TAG_SIZE
         if datagram[protocol.HEAD_SIZE :][: len(name)] != name or end < protocol.CONTENT_AT:
             return None

@@ -9,7 +9,7 @@ FIRST_EVERY_MS = 50  # until the collector answers: it may have just started
 
 
 class Subscription:
-    """`key`: the cluster's, in bytes. `name`: 4 bytes that no other program has. The caller sends
+    """`key`: the cluster's, in bytes. `name`: 4 bytes that no other client has. The caller sends
     what `due` returns, and passes each datagram that arrives to `take`."""
 
     def __init__(self, key: bytes, name: bytes):

@@ -9,7 +9,7 @@ COMMIT = "commit"
 REBOOT = "reboot"
 SILENT = "silent"
 BACK = "back"
-FAILURE = "program"  # a problem of a node's program
+FAILURE = "app"  # a problem of a node's app
 ALARM = "alarm"
 NOTE = "note"  # from this PC: the outcome of a command, or a fault that somebody caused
 

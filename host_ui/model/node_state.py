@@ -44,9 +44,9 @@ class NodeState:
     frames: int = 0
     missed: int = 0  # frames that it has sent and this PC has not heard
     wear: dict[str, int] | None = None  # how worn its flash is: firmware.health.counts
-    program: str | None = None  # the file that runs; empty: none
-    complaint: str | None = None  # what is wrong with the program; empty: nothing
-    percent: int | None = None  # how much of the next program has arrived; None: none is being sent
+    app: str | None = None  # the file that runs; empty: none
+    complaint: str | None = None  # what is wrong with the app; empty: nothing
+    percent: int | None = None  # how much of the next app has arrived; None: none is being sent
 
     @property
     def role_name(self) -> str | None:

@@ -1,9 +1,9 @@
-"""Finds problems between the nodes and this PC, and of their programs. No Qt."""
+"""Finds problems between the nodes and this PC, and of their apps. No Qt."""
 
 from collections import deque
 
+from raftnow.host_ui.client.apps import complaint_texts
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.programs import complaint_texts
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.wire import VERSION
 
@@ -19,7 +19,7 @@ class Status:
         # Each second: (sent, missed, lost datagrams, refused).
         self._counts = deque([(0, 0, 0, 0)], maxlen=1 + LOSS_S)
         self._due_ms = 0
-        self._complaint = ""  # a problem of a node's program
+        self._complaint = ""  # a problem of a node's app
 
     def tick(self, model: Model, now_ms: int) -> None:
         """Count what was heard."""

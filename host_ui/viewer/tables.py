@@ -150,10 +150,10 @@ def _up(node: NodeState) -> str | None:
     return f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
 
 
-def _program(node: NodeState) -> str | None:
+def _app(node: NodeState) -> str | None:
     if node.percent is not None:
         return f"next: {node.percent} %"
-    return node.complaint or (NOTHING if node.program == "" else node.program)
+    return node.complaint or (NOTHING if node.app == "" else node.app)
 
 
 # (label, tooltip, function that reads it from a NodeState)
@@ -196,9 +196,9 @@ FACTS = (
     ("flash, years", "How long the flash will last if the node writes as much as now.", _flash),
     ("running for", "Time since the node started, h:mm:ss.", _up),
     (
-        "program",
-        "The program on the node, or its error, or how much of the next program has arrived.",
-        _program,
+        "app",
+        "The app on the node, or its error, or how much of the next app has arrived.",
+        _app,
     ),
 )
 

@@ -309,7 +309,7 @@ class Picture(QWidget):
         node_id, mark = self.node_at(point), self.mark_at(point)
         if node_id is not None:
             node = self._model.nodes.get(node_id)  # None: not heard yet
-            text = f"node {node_id}" + (f" runs {node.program}" if node and node.program else "")
+            text = f"node {node_id}" + (f" runs {node.app}" if node and node.app else "")
             text += "\nclick: choose it; right-click: open its menu"
         elif mark is not None:
             text = describe(mark) + "\nclick: show its fields"

@@ -49,6 +49,7 @@ from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import SUFFIX, Recording, RecordingError, Writer
 from raftnow.host_ui.model.timeline import History, Live, Replay
 from raftnow.host_ui.viewer import tables, theme
+from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.docks import Docks, is_seen
 from raftnow.host_ui.viewer.events import KINDS, Events, Frames, clock_time, news
@@ -59,7 +60,6 @@ from raftnow.host_ui.viewer.keys import FILE, HELP, LESSON, MENUS, NODE, TIME, V
 from raftnow.host_ui.viewer.lesson_banner import LessonBanner
 from raftnow.host_ui.viewer.menu import Menu
 from raftnow.host_ui.viewer.preferences import Preferences
-from raftnow.host_ui.viewer.program_drop import ProgramDrop
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.status import Status
 from raftnow.host_ui.viewer.tables import Table
@@ -91,7 +91,7 @@ class Window(QMainWindow):
     `preferences`: what a person chose before. `simulated`: a
     host_ui.client.simulated.SimulationControl. `greets`: a first-time user gets the tour.
     `perform(name)` plays a story and returns its History; None: there are no lessons. `load`
-    compiles a program that is dropped on the window (program_drop.ProgramDrop). `lesson`: the name
+    compiles an app that is dropped on the window (app_drop.AppDrop). `lesson`: the name
     of the one in `replay`.
     """
 
@@ -126,7 +126,7 @@ class Window(QMainWindow):
         self._simulated = simulated or link and SimulationControl(link)
         self._status = None if link is None else Status(link, self._simulated)
         self._perform = perform
-        self._drop = None if link is None or load is None else ProgramDrop(link, load, self._say)
+        self._drop = None if link is None or load is None else AppDrop(link, load, self._say)
         self.setAcceptDrops(self._drop is not None)
         self._is_read = replay is None  # True: the recording is read to its end
         self._opened_ms = self.now_ms()
@@ -618,7 +618,7 @@ class Window(QMainWindow):
             event.acceptProposedAction()
 
     def dropEvent(self, event: QDropEvent) -> None:
-        """Send the dropped program to all nodes."""
+        """Send the dropped app to all nodes."""
         assert self._drop is not None  # else the window accepts no drops
         try:
             self._drop.take(not_null(event.mimeData()).urls()[0].toLocalFile(), self.history.model)

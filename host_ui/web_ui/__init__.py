@@ -5,7 +5,7 @@ other files are what the browser loads.
     page.js                wires it
     topology.js            the nodes, as host_ui.model.scene has them
     wall.js                switches and numbers, for a tablet on the wall
-    links.js               a program in a link
+    links.js               an app in a link
     source.js              where pictures come from, and orders go: a worker, or a server
     worker.js              the demo in the browser itself (tools.demo.browser_demo)
     python.js              Python there, for tools/install, too

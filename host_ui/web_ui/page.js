@@ -22,7 +22,7 @@ const facts = await (await fetch("source.json")).json();
 const asked = new URLSearchParams(location.hash.slice(1)); // by a link
 if (facts.bytes) {
   $("size").textContent = `This loads ${(facts.bytes / 1e6).toFixed(1)} MB.`;
-  if (asked.has("program")) $("brought").textContent = "The link brought a program. You can read it before it runs.";
+  if (asked.has("app")) $("brought").textContent = "The link brought an app. You can read it before it runs.";
   if (asked.has("lesson")) $("brought").textContent = "The link leads to a lesson.";
   $("brought").hidden = !$("brought").textContent;
   $("begin").onclick = () => begin(Demo);
@@ -175,7 +175,7 @@ $("change").onsubmit = (event) => {
   order("set", $("place").value, $("value").value);
 };
 
-// Programs and lessons: in this browser only. A real cluster takes none from a page.
+// Apps and lessons: in this browser only. A real cluster takes none from a page.
 
 async function teach({ examples, lessons }) {
   const text = $("source");
@@ -186,11 +186,11 @@ async function teach({ examples, lessons }) {
   };
   const keep = () => {
     $("stranger").hidden = true;
-    localStorage.setItem("program", text.value);
+    localStorage.setItem("app", text.value);
   };
   text.oninput = keep;
   text.onkeydown = indent;
-  text.value = localStorage.getItem("program") ?? Object.values(examples)[0];
+  text.value = localStorage.getItem("app") ?? Object.values(examples)[0];
   $("run").onclick = async () => {
     keep();
     $("printed").replaceChildren();
@@ -204,7 +204,7 @@ async function teach({ examples, lessons }) {
     }
   };
   $("share").onclick = async () => {
-    const link = new URL(`#program=${await packed(text.value)}`, location);
+    const link = new URL(`#app=${await packed(text.value)}`, location);
     await navigator.clipboard.writeText(link);
     $("share").textContent = "Copied";
     setTimeout(() => ($("share").textContent = "Copy a link to it"), 2000);
@@ -214,10 +214,10 @@ async function teach({ examples, lessons }) {
       make("li", {}, make("button", { textContent, onclick: () => order("lesson", name) })),
     ),
   );
-  if (asked.has("program")) {
-    text.value = await unpacked(asked.get("program"));
+  if (asked.has("app")) {
+    text.value = await unpacked(asked.get("app"));
     $("stranger").hidden = false;
-    choosePanel("program");
+    choosePanel("app");
   } else if (asked.has("lesson")) order("lesson", asked.get("lesson"));
 }
 

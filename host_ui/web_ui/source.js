@@ -37,10 +37,10 @@ export class Demo {
     else this.silence = setTimeout(() => this.wait(document.hidden ? 0 : seconds + 1), 1000);
   }
 
-  /** A program can keep Python from everything else: then only a new one helps. */
+  /** An app can keep Python from everything else: then only a new one helps. */
   renew() {
     this.worker.terminate();
-    this.told.gone("Your program blocked this page. The nodes start again.");
+    this.told.gone("Your app blocked this page. The nodes start again.");
     this.begin();
   }
 

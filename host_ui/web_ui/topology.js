@@ -187,7 +187,7 @@ class NodeView {
     set(this.word, { textContent: seen.word });
     const lamps = seen.parts.filter((part) => part.kind === "lamp");
     const lit = lamps.map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
-    const words = [`Node ${this.id}`, seen.word, ...lit, seen.complaint && "its program failed"];
+    const words = [`Node ${this.id}`, seen.word, ...lit, seen.complaint && "its app failed"];
     set(this.button, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
     this.button.classList.toggle("failed", Boolean(seen.complaint));
     for (const [pin, part] of this.parts) {

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
 QUIET = ("quic", "background-networking", "component-update", "sync", "gpu")
-PROGRAM = ROOT / "examples" / "lamp.py"
+APP = ROOT / "examples" / "lamp.py"
 WAIT_MS = 120_000  # on a busy computer, Python starts slowly in a browser
 # {file name: (width, height, part of the page)}
 SHOTS = {
@@ -83,9 +83,9 @@ def leader(page: "Page", other_than: int = 0) -> int:
 
 def take(folder: pathlib.Path) -> None:
     """Save the pictures in `folder`: all lamps are on, and a leader is off. Raises NoBrowser."""
-    program = {PROGRAM.stem: PROGRAM.read_bytes()}
+    modules = {APP.stem: APP.read_bytes()}
     file = DATA / "screenshots" / "cluster.toml"
-    with chromium() as browser, Demo(program=program, file=file) as demo:
+    with chromium() as browser, Demo(app=modules, file=file) as demo:
         with Link.to(demo.cluster) as link, serving(file, free_port()) as address:
             link.set(None, "lamp", 1, 30)
             link.set(None, "goal", 21, 30)

@@ -11,7 +11,7 @@ from raftnow.tools.build import ROOT
 from rigs.docs.screenshots import pause, wait, window_of
 
 NAME = "lamp.gif"
-PROGRAM = ROOT / "examples" / "lamp.py"
+APP = ROOT / "examples" / "lamp.py"
 FRAME_MS = 100
 SIZE = 1366, 700  # of the window, pixels
 HEIGHT = 60  # of the text below, pixels
@@ -21,7 +21,7 @@ INK = "#1b2027"
 def shoot(path: pathlib.Path) -> None:
     """Run the demo, and save the film as `path`. Raises PictureError."""
     shots, words = [], ""
-    with window_of(theme.LIGHT, SIZE, app=PROGRAM) as (_, window):
+    with window_of(theme.LIGHT, SIZE, app=APP) as (_, window):
         model, picture = window.model, window.picture
         picture.hint = ""
 

@@ -42,12 +42,12 @@ def take(folder: pathlib.Path) -> None:
 
 @contextlib.contextmanager
 def window_of(look=theme.DARK, size=SIZE, app=None):
-    """Run a demo with the program `app`, and its window, during this `with` block. Begins when
+    """Run a demo with the app `app`, and its window, during this `with` block. Begins when
     there is a leader."""
     application = qt.application() if QApplication.instance() else QApplication(["raftnow demo"])
     application.setStyle("Fusion")
-    program = {app.stem: app.read_bytes()} if app else {}
-    with Demo(program=program, file=DATA / "screenshots" / "cluster.toml") as demo:
+    modules = {app.stem: app.read_bytes()} if app else {}
+    with Demo(app=modules, file=DATA / "screenshots" / "cluster.toml") as demo:
         with Link.to(demo.cluster) as link:
             window = Window(link, "raftnow demo", look)
             assert isinstance(window.guide, TourBanner)

@@ -17,15 +17,15 @@ BENCHMARKS = _DOCS / "benchmarks.md"
 INSIDE = _DOCS / "inside.md"
 FIRST_BOARDS = _DOCS / "first-boards.md"
 TEACHING = _DOCS / "teaching.md"
-YOUR_PROGRAM = _DOCS / "your-program.md"
+YOUR_APP = _DOCS / "your-app.md"
 _BEGIN = "<!-- made from the code: %s -->\n"
 _END = "<!-- end -->\n"
 
 
 def readme_parts():
     """{name: Markdown} of every generated part of README.md."""
-    program = (ROOT / "examples" / "lamp.py").read_text()
-    return {"lamp": "```python\n%s```\n" % program}
+    app = (ROOT / "examples" / "lamp.py").read_text()
+    return {"lamp": "```python\n%s```\n" % app}
 
 
 def protocol_tables():
@@ -69,9 +69,9 @@ def teaching_tables():
     return {"lessons": markdown(("question", "what happens, and why"), rows)}
 
 
-def your_program_parts():
-    """{name: Markdown} of every generated part of docs/your-program.md."""
-    return {"size": "Compiled, a program may have %d KB.\n" % (SIZE_MAX // 1024)}
+def your_app_parts():
+    """{name: Markdown} of every generated part of docs/your-app.md."""
+    return {"size": "Compiled, an app may have %d KB.\n" % (SIZE_MAX // 1024)}
 
 
 # {document: the function that makes its parts}
@@ -81,7 +81,7 @@ DOCUMENTS = {
     INSIDE: inside_tables,
     FIRST_BOARDS: first_boards_tables,
     TEACHING: teaching_tables,
-    YOUR_PROGRAM: your_program_parts,
+    YOUR_APP: your_app_parts,
 }
 
 

@@ -43,7 +43,7 @@ async def main(cluster):
 
 
 class Profile(NamedTuple):
-    """`command(n)`: the bytes of the nth write. `app`: a program on the nodes. `is_crowded`: the
+    """`command(n)`: the bytes of the nth write. `app`: an app on the nodes. `is_crowded`: the
     log and all sessions are full."""
 
     command: Callable[[int], bytes]

@@ -31,7 +31,7 @@ class VirtualCluster:
     """`nodes` new virtual boards and a collector, with their files in BUILD / `name`. They run
     inside a `with` block. Raises VirtualBoardError.
 
-    `port`: UDP port of the collector; 0: any free one. `app`: text or Path of the program on the
+    `port`: UDP port of the collector; 0: any free one. `app`: text or Path of the app on the
     boards. `home`: as in the cluster file; its router is in reach. `settings`: values of
     raft.settings that are different from the defaults. `options`: see VirtualBoards.add.
     """

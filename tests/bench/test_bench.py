@@ -73,7 +73,7 @@ def test_writes_go_on_while_the_leader_hands_over():
 
 
 def calls_for(writes):
-    """How many functions a node calls for each write, if its program makes so many `writes` at
+    """How many functions a node calls for each write, if its app makes so many `writes` at
     once. The node is alone, so it does not wait for others."""
     testbed = Testbed(1)
     testbed.boot(1)

@@ -156,7 +156,7 @@ def test_problems_of_a_node_are_reported(known, what):
     assert what in "\n".join(status.lines(found))
 
 
-def test_an_error_of_a_program_is_reported_once_for_all_nodes():
+def test_an_error_of_an_app_is_reported_once_for_all_nodes():
     name, key = ({"complaint": "app.py line 6: %s" % error} for error in ("NameError", "KeyError"))
     for nodes, what in (
         ({1: name, 2: name, 3: name, 4: name}, ["all nodes: app.py line 6: NameError"]),

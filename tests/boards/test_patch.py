@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.firmware.admin import ORDER_PATCH
-from raftnow.firmware.programs import patches
+from raftnow.firmware.apps import patches
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, patch
 
@@ -40,8 +40,8 @@ def test_only_changed_modules_are_sent(root):
 
 @pytest.mark.parametrize(
     "path",
-    ["boot.py", "firmware/main.py", "firmware/health/supervisor.py", "firmware/programs/patches.py"]
-    + ["firmware/programs/program_files.py", "raft/wire.py", "collector/main.py"],
+    ["boot.py", "firmware/main.py", "firmware/health/supervisor.py", "firmware/apps/patches.py"]
+    + ["firmware/apps/app_files.py", "raft/wire.py", "collector/main.py"],
 )
 def test_modules_that_boards_need_to_start_cannot_be_changed_by_radio(root, path):
     change(root, path)

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.provision import CONFIG, program, provision
+from raftnow.tools.boards.provision import CONFIG, compiled_app, provision
 
 START = {"/boot.py": b"begin()", "/main.py": b"start()"}
 
@@ -40,7 +40,7 @@ class Cable:
 
 def test_a_board_has_a_config_only_when_it_has_all_else(tmp_path):
     (tmp_path / "app.py").write_text("async def main(cluster):\n    assert cluster\n")
-    files = START | program(tmp_path / "app.py")
+    files = START | compiled_app(tmp_path / "app.py")
     for steps in range(10):
         board = Cable({"/app.py": b"older", "/notes.txt": b"mine"}, steps)
         try:
@@ -54,13 +54,13 @@ def test_a_board_has_a_config_only_when_it_has_all_else(tmp_path):
     assert json.loads(board.content[CONFIG]) == {"id": 2}
 
 
-def test_a_program_with_a_mistake_is_refused_with_its_line(tmp_path):
+def test_an_app_with_a_mistake_is_refused_with_its_line(tmp_path):
     path = tmp_path / "lamp.py"
     with pytest.raises(BoardError, match="cannot read .*lamp.py: No such file"):
-        program(path)
+        compiled_app(path)
     path.write_text("async def main(cluster):\n    lamp = = 1\n")
     with pytest.raises(BoardError, match="lamp.py, line 2: SyntaxError"):
-        program(path)
+        compiled_app(path)
     path.write_text("async def main(cluster):\n    return %r\n" % ("long" * 9000))
     with pytest.raises(BoardError, match="KB when compiled, and boards accept 18 KB"):
-        program(path)
+        compiled_app(path)

@@ -123,7 +123,7 @@ def test_a_collector_that_serves_others_says_so(monkeypatch):
         with Link("127.0.0.1", collector.getsockname()[1], "test", b"x" * 32) as link:
             link.pump()
             collector.sendto(protocol.refused(protocol.FULL), collector.recvfrom(99)[1])
-            with pytest.raises(LinkError, match="serves 4 programs already"):
+            with pytest.raises(LinkError, match="serves 4 clients already"):
                 link.wait_leader(WAIT_S)
 
 

@@ -5,13 +5,13 @@ import gc
 import pytest
 
 from raftnow.firmware.admin import ORDER_RUN
+from raftnow.firmware.apps.app_files import FREE_IN_PIECE
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE
-from raftnow.host_ui.client.programs import AppStatus
+from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import FIRST_PC, PIECE
-from raftnow.tools.boards.program import pack
+from raftnow.tools.boards.apps import pack
 from tests import app_endings
-from tests.demo.test_programs import EXAMPLES, runs, shown
+from tests.demo.test_apps import EXAMPLES, runs, shown
 from tests.demo.test_world import LEADER_MS
 from tests.portable.network import told
 
@@ -31,21 +31,21 @@ def push(world, name, source):
     app = pack(name + ".py", {name: source.encode()})
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
-    programs = world.nodes[leader].driver.programs
+    apps = world.nodes[leader].driver.apps
     for offset in range(0, len(app.image), FREE_IN_PIECE):
         piece = {"digest": app.number, "total": len(app.image), "offset": offset}
         piece["data"] = app.image[offset : offset + FREE_IN_PIECE]
         world.touch(
-            leader, lambda _, p=piece: programs.deployment().on_piece(told(PIECE, FIRST_PC, **p))
+            leader, lambda _, p=piece: apps.deployment().on_piece(told(PIECE, FIRST_PC, **p))
         )
-    assert world.run_until_true(lambda: programs.deployment().holds(app.number), 1000)
-    world.touch(leader, lambda _: programs.order(ORDER_RUN, app.number))
+    assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
+    world.touch(leader, lambda _: apps.order(ORDER_RUN, app.number))
 
 
 def reports(world):
     """What each node that is up tells a client about its app."""
     drivers = [node.driver for node in world.alive()]
-    return [AppStatus.read(driver.programs.status(driver.replica.now_ms())) for driver in drivers]
+    return [AppStatus.read(driver.apps.status(driver.replica.now_ms())) for driver in drivers]
 
 
 def texts(said):

@@ -22,9 +22,9 @@ def said(*words):
 
 @pytest.fixture
 def demo(tmp_path):
-    program = {"app": b"from machine import Pin\nasync def main(c):\n  Pin(2, Pin.OUT).on()"}
+    app = {"app": b"from machine import Pin\nasync def main(c):\n  Pin(2, Pin.OUT).on()"}
     told = []
-    with Demo(3, program=program, file=tmp_path / "cluster.toml", tell=told.append) as running:
+    with Demo(3, app=app, file=tmp_path / "cluster.toml", tell=told.append) as running:
         running.told = told
         yield running
 
@@ -67,7 +67,7 @@ def test_power_is_switched_from_another_terminal_even_if_no_node_is_left(demo):
 
 
 def test_equal_output_of_all_nodes_is_shown_once(demo):
-    demo.world.own_program = {"app": b"print('hello')\nx = nix"}
+    demo.world.own_app = {"app": b"print('hello')\nx = nix"}
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: len(demo.told) >= 2, WAIT_S)
     assert demo.told[:2] == [
@@ -113,7 +113,7 @@ def test_a_pc_waits_while_the_nodes_stand_still(demo):
 
 
 @pytest.mark.slow
-def test_all_nodes_get_a_program_by_radio_and_go_back_by_themselves(demo, tmp_path):
+def test_all_nodes_get_an_app_by_radio_and_go_back_by_themselves(demo, tmp_path):
     file = ["--cluster", str(demo.cluster.path)]
     lamp, bad = tmp_path / "lamp.py", tmp_path / "bad.py"
     lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
@@ -147,7 +147,7 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
 
 @pytest.mark.slow
 def test_a_push_over_a_faulty_app_prints_the_error_of_the_new_one(demo, tmp_path):
-    demo.world.own_program = {"old": b"async def main(cluster):\n  old_name\n"}
+    demo.world.own_app = {"old": b"async def main(cluster):\n  old_name\n"}
     new, file = tmp_path / "new.py", str(demo.cluster.path)
     new.write_text("async def main(cluster):\n  new_name\n")
     done = CliRunner().invoke(cli.app, ["app", "push", str(new), "--cluster", file])

@@ -87,7 +87,7 @@ def test_a_node_that_fails_starts_again():
 def test_its_memory_does_not_grow():
     """Else the demo would end after some days."""
     world, _ = lives()
-    world.own_program = {"app": b"async def main(c):\n    while True: await c.add(0, 1)\n"}
+    world.own_app = {"app": b"async def main(c):\n    while True: await c.add(0, 1)\n"}
     world.run(20_000)
     sizes = []
     for _ in range(2):

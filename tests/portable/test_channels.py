@@ -18,7 +18,7 @@ class ChannelNode:
     def __init__(self):
         self.now = 0
         self.channel = 1
-        self.router = None  # the channel of the router whose network the program has joined
+        self.router = None  # the channel of the router whose network the app has joined
         self.kept = []
         self.said = 0
         first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])
@@ -145,7 +145,7 @@ def test_a_node_in_a_routers_network_visits_no_other_channel():
     node.visit()
 
 
-def test_a_node_returns_to_the_cluster_when_its_program_leaves_the_router():
+def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
     node = ChannelNode()
     node.router = 4
     assert node.run(5000) == [] and node.channel == 4 and node.channels.is_held

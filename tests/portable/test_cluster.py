@@ -1,4 +1,4 @@
-"""The `cluster` that programs get: changes, reads, callbacks, and errors that do no harm."""
+"""The `cluster` that apps get: changes, reads, callbacks, and errors that do no harm."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ CALL_MS = 5  # between two calls of the callbacks
 
 
 class Nodes:
-    """Three nodes, each with the `Cluster` that its program gets."""
+    """Three nodes, each with the `Cluster` that its app gets."""
 
     def __init__(self):
         self.testbed = running()
@@ -63,7 +63,7 @@ class Nodes:
                     await asyncio.sleep(0)
                 if until_done and task.done():
                     break
-            assert task.done(), "the program still waits"
+            assert task.done(), "the app still waits"
             return await task
 
         result, error = asyncio.run(both())
@@ -185,12 +185,12 @@ def test_if_a_callback_raises_it_is_reported_and_the_others_are_called():
     told = []
 
     def fails(place, value):
-        raise RuntimeError("of the program")
+        raise RuntimeError("of the app")
 
     nodes[1].on_change(fails)
     nodes[1].on_change(lambda place, value: told.append(value))
     nodes.do(nodes[1].set(0, 5))
-    assert told == [5] and [str(error) for error in nodes.errors] == ["of the program"]
+    assert told == [5] and [str(error) for error in nodes.errors] == ["of the app"]
     nodes[1].forget_callbacks()
     nodes.do(nodes[1].set(0, 6))
     assert told == [5]

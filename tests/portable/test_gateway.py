@@ -186,7 +186,7 @@ def test_a_broker_that_refuses_for_a_while():
     assert house.named() == first, "others would be refused, too"
 
 
-def test_a_node_whose_program_reads_a_lot_does_not_stand_still():
+def test_a_node_whose_app_reads_a_lot_does_not_stand_still():
     house = House()
     asked = []
 

@@ -1,4 +1,4 @@
-"""The numbers that all nodes share: channel, program and others (raft.sessions)."""
+"""The numbers that all nodes share: channel, app and others (raft.sessions)."""
 
 from raftnow.raft.core import Busy
 from raftnow.raft.database import set_command

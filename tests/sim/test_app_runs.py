@@ -2,8 +2,8 @@
 
 import pytest
 
+from raftnow.firmware.apps import runner
 from raftnow.firmware.gateway import gateway
-from raftnow.firmware.programs import runner
 from raftnow.tools.sim import campaign
 from rigs import app_runs
 from rigs.app_runs import EVERY, FIRST_SEED, PLANS, TIMERS

@@ -303,7 +303,7 @@ def test_caught_applying_something_else(monkeypatch):
 
 
 def answer_what_is_sent(monkeypatch, code, named=True):
-    """A bug: leaders answer `code` to their own programs as soon as the entry is in their log."""
+    """A bug: leaders answer `code` to their own apps as soon as the entry is in their log."""
     send = Proposals._send
 
     def hasty(proposals, due):
@@ -394,7 +394,7 @@ def test_a_leader_that_stood_still_for_500_ms_returns_no_old_data(seed):
     assert changes >= 5, "500 ms are longer than any election timeout"
 
 
-def test_caught_a_program_that_only_a_leader_without_a_majority_wanted(monkeypatch):
+def test_caught_an_app_that_only_a_leader_without_a_majority_wanted(monkeypatch):
     append = State.append
 
     def hasty(state, entry):
@@ -405,11 +405,11 @@ def test_caught_a_program_that_only_a_leader_without_a_majority_wanted(monkeypat
         world = led(5)
         leader = world.leader()
         world.partition([[leader], [me for me in world.nodes if me != leader]])
-        world.program(1)
+        world.app(1)
         world.run(1500)
         world.heal()
         world.run(1500)
 
     play()
     monkeypatch.setattr(State, "append", hasty)
-    caught("programs", play)
+    caught("apps", play)

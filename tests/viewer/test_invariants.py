@@ -65,7 +65,7 @@ def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
         qtbot.waitUntil(lambda: any("<img" in event.text for event in one.events.model.rows))
         row = ["<img" in event.text for event in one.events.model.rows].index(True)
         texts.append(one.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
-        one.model.nodes[1].program = evil
+        one.model.nodes[1].app = evil
         qtbot.mouseMove(one.picture, one.picture._points[1].toPoint())
         texts.append(QToolTip.text())
         assert boxes(one) and {one.form.outcome, one.promises.label} <= set(labels)

@@ -226,11 +226,11 @@ def test_a_wrong_key_is_reported(open_window, qtbot, cluster):
 
 @pytest.mark.slow
 def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
-    def program_fails():
+    def app_fails():
         window.model.nodes[4].complaint = "app.py line 6: OSError"
         return "Node 4: app.py line 6: OSError" in window.trouble.label.text()
 
-    qtbot.waitUntil(program_fails)
+    qtbot.waitUntil(app_fails)
     window.model.nodes[4].complaint = ""
     qtbot.waitUntil(window.trouble.isHidden)
 

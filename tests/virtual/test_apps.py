@@ -1,4 +1,4 @@
-"""Programs on virtual boards: the examples, and programs that fail, block or take all memory."""
+"""Apps on virtual boards: the examples, and apps that fail, block or take all memory."""
 
 import re
 
@@ -43,7 +43,7 @@ async def main(cluster):
 
 
 class ClusterWithApp(VirtualCluster):
-    """Three virtual boards with the program `source`."""
+    """Three virtual boards with the app `source`."""
 
     def __init__(self, source, **options):
         super().__init__("test-apps", nodes=3, app=source, **options)
@@ -66,7 +66,7 @@ class ClusterWithApp(VirtualCluster):
         return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
 
     def now(self, node):
-        """The last value that the program has reported."""
+        """The last value that the app has reported."""
         said = re.findall(r"^NOW (.*)\n", self.console(node), re.M)
         return said[-1] if said else None
 
@@ -179,7 +179,7 @@ def test_the_rooms_of_a_house_reach_the_goal():
         )
 
 
-def test_a_program_that_raises_is_started_again():
+def test_an_app_that_raises_is_started_again():
     """The traceback names files and lines, also those of the firmware."""
     with ClusterWithApp("async def main(cluster):\n    await cluster.set(-1, 1)\n") as running:
         for node in running.cluster.nodes:
@@ -198,7 +198,7 @@ def test_a_program_that_raises_is_started_again():
     "begins",
     ["asyncio.create_task(later(lamp))", "cluster.on_change(lamp); await cluster.add(0, 1)"],
 )
-def test_if_one_part_raises_the_whole_program_is_started_again(begins):
+def test_if_one_part_raises_the_whole_app_is_started_again(begins):
     """Otherwise that part would be missing, and nobody would notice."""
     source = """
 import asyncio, time
@@ -222,7 +222,7 @@ async def main(cluster):
         assert "app.py line 5: ValueError: dark" in console and console.count("ENDS") == 2
 
 
-def test_before_a_program_is_started_again_all_its_tasks_are_cancelled():
+def test_before_an_app_is_started_again_all_its_tasks_are_cancelled():
     """Wherever they wait. Otherwise they would go on beside the new ones."""
     source = """
 import asyncio, time
@@ -275,7 +275,7 @@ def test_ctrl_c_reaches_the_prompt_while_the_app_has_the_processor():
         running.boards.wait_for("node1", "stopped from the keyboard", 30)
 
 
-def test_a_program_may_change_the_folder():
+def test_an_app_may_change_the_folder():
     source = """
 import os
 async def main(cluster):
@@ -303,7 +303,7 @@ async def main(cluster):
         ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is left out until the next"),
     ],
 )
-def test_a_program_that_cannot_start_does_not_stop_the_node(source, says):
+def test_an_app_that_cannot_start_does_not_stop_the_node(source, says):
     with ClusterWithApp(source) as running:
         for node in running.cluster.nodes:
             running.wait_for(node, says)
@@ -323,7 +323,7 @@ except OSError:
         running.boards.wait_for("node1", "app.py is left out until the next start", 15)
 
 
-def test_a_program_that_blocks_for_a_moment_gets_a_warning():
+def test_an_app_that_blocks_for_a_moment_gets_a_warning():
     source = """
 import asyncio, time
 async def main(cluster):
@@ -355,7 +355,7 @@ def is_ack_of(node, heard):
     return message is not None and (message.type, message.src) == (ACK, node)
 
 
-def test_a_program_that_blocks_for_long_is_stopped():
+def test_an_app_that_blocks_for_long_is_stopped():
     with ClusterWithApp(BLOCKS) as running:
         heard = []
         with Link.to(running.cluster, heard.append) as link:
@@ -381,7 +381,7 @@ def test_a_program_that_blocks_for_long_is_stopped():
         ("await asyncio.sleep(0.1)", "raftnow: app.py blocked this node for a second", 1),
     ],
 )
-def test_a_program_that_catches_interrupts_is_stopped_or_left_out(then, says, boots):
+def test_an_app_that_catches_interrupts_is_stopped_or_left_out(then, says, boots):
     source = """
 import asyncio, time
 async def main(cluster):
@@ -425,14 +425,14 @@ async def main(cluster):
 """
 
 
-def test_frames_that_wait_do_not_count_as_memory_of_the_program():
+def test_frames_that_wait_do_not_count_as_memory_of_the_app():
     """Frames that wait take 13 of the 41 KB that are left for Wi-Fi."""
     with ClusterWithApp(SENDS) as running:
         for node in running.cluster.nodes:
             assert "took the memory" not in running.wait_for(node, "WELL")
 
 
-def test_a_program_that_takes_the_memory_of_wifi_for_good_is_left_out():
+def test_an_app_that_takes_the_memory_of_wifi_for_good_is_left_out():
     """The memory cannot be freed: it belongs to a module of the firmware."""
     with ClusterWithApp(HOARDS) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
@@ -462,7 +462,7 @@ async def main(cluster):
 """
 
 
-def test_a_program_in_a_router_s_network_keeps_its_board_on_that_channel():
+def test_an_app_in_a_router_s_network_keeps_its_board_on_that_channel():
     """The chip refuses to leave the channel. That has crashed the board when it visited others."""
     router = {"ssid": "home", "key": "eight letters", "channel": 1}
     with ClusterWithApp(JOINS, wifi=router) as running, running.link() as link:
@@ -473,7 +473,7 @@ def test_a_program_in_a_router_s_network_keeps_its_board_on_that_channel():
         says = "Wi-Fi is on channel 1: it misses the cluster on channel 6"
         running.wait_for(1, says)
         assert link.set(None, 0, 2, WAIT_S).state == "committed"
-        running.commits(1, 0, 3)  # it is back as soon as the program has left the network
+        running.commits(1, 0, 3)  # it is back as soon as the app has left the network
         assert running.boots() == [1, 1, 1]
         assert "crash" not in running.console(1)
 

@@ -147,7 +147,7 @@ def air():
 
 
 class Network:
-    """A collector, and programs on PCs that have the key."""
+    """A collector, and clients on PCs that have the key."""
 
     def __init__(self, air):
         self.air = air
@@ -183,7 +183,7 @@ def test_pcs_hear_each_other(air):
     )
 
 
-def test_a_further_program_ends_no_subscription(air):
+def test_a_further_client_ends_no_subscription(air):
     network = Network(air)
     places = [("10.0.0.1", port) for port in range(protocol.SUBSCRIBERS_MAX + 1)]
     subscriptions = [network.subscribe(place) for place in places]
@@ -242,14 +242,14 @@ def test_a_delayed_datagram_is_refused(air):
 
 
 def test_a_stolen_signature_gives_no_second_subscription(air):
-    """A stranger has the program sign the collector's nonces for many addresses."""
+    """A stranger has the client sign the collector's nonces for many addresses."""
     network = Network(air)
-    program = Subscription(KEY, b"mine")
+    client = Subscription(KEY, b"mine")
     for port in range(protocol.SUBSCRIBERS_MAX + 1):
         place = ("10.0.0.9", port)
-        [(question, _)] = network.hears((protocol.find(7, program.name), place))
-        assert program.challenged(question)
-        network.hears((program.subscribe(), place))
+        [(question, _)] = network.hears((protocol.find(7, client.name), place))
+        assert client.challenged(question)
+        network.hears((client.subscribe(), place))
     assert len(network.collector._subscribers) == 1
     assert network.subscribe(("10.0.0.1", 5))[1][3] == protocol.WELCOME
 

@@ -87,8 +87,8 @@ def test_a_patch_with_which_no_leader_is_found_is_given_up(tmp_path):
         link.wait_leader(WAIT_S)
         head = "    def send(self, frame):\n"
         mute = room.changed("mute", "return True", "firmware/radio/espnow.py", head)
-        programs = mute / "firmware/programs/current.py"
-        programs.write_text(programs.read_text().replace("30_000", "3_000"))  # its patience, in ms
+        apps = mute / "firmware/apps/current.py"
+        apps.write_text(apps.read_text().replace("30_000", "3_000"))  # its patience, in ms
         with pytest.raises(BoardError, match="node . fails with this, and runs without it"):
             patch.update(link, print, mute)
         assert sorted(room.boots()) == [1, 1, 3]

@@ -1,4 +1,4 @@
-"""`raftnow app` on virtual boards: a program gets to all boards by radio, runs, or is replaced."""
+"""`raftnow app` on virtual boards: an app gets to all boards by radio, runs, or is replaced."""
 
 import re
 import threading
@@ -8,13 +8,13 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.firmware.admin import ORDER_RUN
-from raftnow.firmware.programs.program_files import number_of
+from raftnow.firmware.apps.app_files import number_of
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import ORDER, PIECE
-from raftnow.tools.boards.program import PackedApp
-from raftnow.tools.boards.program import push as send
-from raftnow.tools.cli import programs
+from raftnow.tools.boards.apps import PackedApp
+from raftnow.tools.boards.apps import push as send
+from raftnow.tools.cli import apps
 from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.virtual.test_virtual_boards import eventually
@@ -80,8 +80,8 @@ class Room(VirtualCluster):
         return done.exit_code, done.output
 
     def push(self, files):
-        """Push a program. `files`: its text, or {name: text} of a folder."""
-        path = self.folder / "program.py"
+        """Push an app. `files`: its text, or {name: text} of a folder."""
+        path = self.folder / "example.py"
         if isinstance(files, dict):
             path = self.folder / "house"
             path.mkdir()
@@ -101,19 +101,19 @@ def room(tmp_path):
         yield room
 
 
-def test_a_program_is_pushed_and_replaced_by_the_one_before(room):
+def test_an_app_is_pushed_and_replaced_by_the_one_before(room):
     code, told = room.push(FIRST)
-    assert code == 0 and len(re.findall(r"node \d  program\.py  for", told)) == 3, told
+    assert code == 0 and len(re.findall(r"node \d  example\.py  for", told)) == 3, told
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set(-1, 1)\n", "line 2: ValueError: a place"),
         (HOARDS, r"line \d took the memory that Wi-Fi needs and was stopped"),
     ):
         code, told = room.push(bad)
-        assert code == 1 and "went back to the previous program" in told
+        assert code == 1 and "went back to the previous app" in told
         # Once it has failed on two of three, the third may go back before it fails there, too.
-        failed = " ".join(re.findall(r"(.*nodes?.*): program\.py " + error, told))
+        failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, told))
         assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, told
-        why = r"the new program failed \(program\.py %s.*\), so the nodes went back to program.py"
+        why = r"the new app failed \(example\.py %s.*\), so the nodes went back to example.py"
         eventually(lambda why=why % error: re.search(why, room.run("app")[1]))
     begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
     eventually(lambda: [re.findall("BEGINS|ENDS", one) for one in room.consoles()] == [begun] * 3)
@@ -123,7 +123,7 @@ def test_a_program_is_pushed_and_replaced_by_the_one_before(room):
     room.boards.restart(room.board(3))
     eventually(lambda: room.consoles()[2].count("WARM") == 2)
     code, told = room.run("app", "back")
-    assert code == 0 and told.count("program.py  for") == 3, told
+    assert code == 0 and told.count("example.py  for") == 3, told
     assert [room.boards.boots(room.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
     (room.folder / "main.py").write_text(FIRST)
     port = room.boards.directory / "node1" / "port"
@@ -131,26 +131,26 @@ def test_a_program_is_pushed_and_replaced_by_the_one_before(room):
     assert code == 0 and "it still runs that one: 'raftnow app push" in told, told
 
 
-def test_a_program_that_fills_the_flash_and_nvs_can_be_replaced(room):
+def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(room):
     room.push(FILLS)
     eventually(lambda: all("FULL" in one for one in room.consoles()))
     assert all("NVS_NOT_ENOUGH_SPACE" in one for one in room.consoles())
     told = room.run("app")[1]
-    why = r"node 1: program\.py line \d+: OSError: the flash is full, so delete old files"
+    why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, told), told
     code, told = room.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
-    assert code == 0 and len(re.findall(r"node \d  program\.py  for", told)) == 3, told
+    assert code == 0 and len(re.findall(r"node \d  example\.py  for", told)) == 3, told
     eventually(lambda: all("BEGINS" in one for one in room.consoles()))
 
 
-def test_a_program_that_blocks_at_its_end_is_not_taken_for_the_next_one(room):
-    """Otherwise the boards would go back to the program that blocks."""
+def test_an_app_that_blocks_at_its_end_is_not_taken_for_the_next_one(room):
+    """Otherwise the boards would go back to the app that blocks."""
     assert room.push(FIRST.replace('print("ENDS")', "while True: pass"))[0] == 0
     code, told = room.push(FIRST)
     assert code == 0, told
 
 
-def test_no_program_stops_a_board_for_good(room):
+def test_no_app_stops_a_board_for_good(room):
     """Such as one that crashes the board twice in a minute, or a damaged file."""
     assert room.push(FIRST)[0] == 0
     for attempt in (1, 2):
@@ -164,9 +164,9 @@ def test_no_program_stops_a_board_for_good(room):
         link.order(ORDER_RUN, bad.number, WAIT_S)
 
         def is_back():
-            found = programs.look(link, members).values()
+            found = apps.look(link, members).values()
             return {told and (told.name, told.shall_run == bad.number) for told in found} == {
-                ("program.py", False)
+                ("example.py", False)
             }
 
         eventually(is_back)
@@ -175,7 +175,7 @@ def test_no_program_stops_a_board_for_good(room):
 
 def test_the_command_or_the_collector_dies_and_the_next_push_works(room, monkeypatch):
     """At several moments of the push."""
-    monkeypatch.setattr(programs, "FAILS_S", 0.2)
+    monkeypatch.setattr(apps, "FAILS_S", 0.2)
     send = Client._send
 
     def killed(patch):
@@ -205,4 +205,4 @@ def test_the_command_or_the_collector_dies_and_the_next_push_works(room, monkeyp
                 code, told = room.push("%s = %r\n" % (end.__name__, data) + FIRST)
             assert not left and code == (9 if end == killed else 0), told
             code, told = room.push("NUMBER = %d\n" % number + FIRST)
-            assert code == 0 and told.count("program.py  for") == 3, told
+            assert code == 0 and told.count("example.py  for") == 3, told

@@ -19,7 +19,7 @@ from tests.web_ui.web_serial import OWN_USB, WebSerial
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
 
 ESP32 = images.KINDS["ESP32"]
-PROGRAM = """
+APP = """
 import asyncio
 
 from raftnow.raft.message import STALE
@@ -80,23 +80,23 @@ def save(page, path):
     download.value.save_as(path)
 
 
-def test_boards_become_a_cluster_that_grows_and_runs_a_program(page, usb, bench, tmp_path):
+def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, tmp_path):
     file, app = tmp_path / "cluster.toml", tmp_path / "app.py"
     page.click("#create")
-    page.check("#with-program")
-    page.fill("#source", PROGRAM)
+    page.check("#with-app")
+    page.fill("#source", APP)
     for name in bench.names[:2]:
         assert "It is up" in install(page, usb, name)
     save(page, file)
     page.reload()
     page.set_input_files("#old", file)  # a week later
-    page.check("#with-program")
-    page.fill("#source", PROGRAM)
+    page.check("#with-app")
+    page.fill("#source", APP)
     assert "It is up" in install(page, usb, "board3")
     assert page.locator("#boards li").all_inner_texts() == ["Node 1 ✓", "Node 2 ✓", "Node 3 ✓"]
     bench.boards.wait_for("board1", "all three are here")
     save(page, file)
-    app.write_text(PROGRAM)
+    app.write_text(APP)
     for _ in range(3):  # on a busy PC, boards may answer too late
         done = bench.run("flash", "--all", "--cluster", file, "--app", app)
         assert set(re.findall(r"(\d+) files sent", done.stderr)) <= {"0"}, "not the same bytes"
@@ -109,7 +109,7 @@ def test_boards_become_a_cluster_that_grows_and_runs_a_program(page, usb, bench,
     )
 
 
-def test_programs_are_compiled_to_the_same_bytes(page, folder):
+def test_apps_are_compiled_to_the_same_bytes(page, folder):
     compiled = """async (source) => {
         const { compile } = await import("../try/compile.js");
         const [mpy, said] = await compile("app.py", source, ["-O0", "-s", "app.py"]);

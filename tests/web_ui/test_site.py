@@ -34,7 +34,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     assert size < MB_MAX * 1e6 and "%.1f MB" % (size / 1e6) in page.text_content("#size")
     page.click("#begin")
     first = leader(page)
-    page.click("#tab-program")
+    page.click("#tab-app")
     page.select_option("#example", "lamp")
     page.click("#run")
     button = page.get_by_role("button", name="Button of node 3, pin 0")
@@ -50,12 +50,12 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     assert all(url.startswith((address, "blob:" + address)) for url in asked), asked
 
 
-def test_a_program_that_came_with_a_link_runs_after_a_click_only(page, address):
+def test_an_app_that_came_with_a_link_runs_after_a_click_only(page, address):
     page.goto(address)
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.click("#begin")
     leader(page)
-    page.click("#tab-program")
+    page.click("#tab-app")
     page.fill("#source", "async def main(cluster):\n    print('täglich', cluster.me)\n")
     page.click("#share")
     page.get_by_text("Copied").wait_for()
@@ -63,7 +63,7 @@ def test_a_program_that_came_with_a_link_runs_after_a_click_only(page, address):
     page.evaluate("localStorage.clear()")
     page.goto("about:blank")
     page.goto(link)
-    assert "brought a program" in page.text_content("#brought")
+    assert "brought an app" in page.text_content("#brought")
     page.click("#begin")
     leader(page)
     assert "täglich" in page.input_value("#source") and page.is_visible("#stranger")
@@ -95,11 +95,11 @@ def test_a_lesson_asks_and_the_past_can_be_seen(page, address):
     leader(page, first)
 
 
-def test_nodes_that_a_program_holds_begin_anew(page, address):
+def test_nodes_that_an_app_holds_begin_anew(page, address):
     page.goto(address)
     page.click("#begin")
     leader(page)
-    page.click("#tab-program")
+    page.click("#tab-app")
     page.fill("#source", "async def main(cluster):\n    sum(range(10**15))\n")  # no line ends
     page.click("#run")
     page.get_by_text("The nodes start again").wait_for()
@@ -111,7 +111,7 @@ def test_an_app_that_only_cpython_compiles_is_rejected(page, address):
     page.goto(address)
     page.click("#begin")
     leader(page)
-    page.click("#tab-program")
+    page.click("#tab-app")
     page.fill("#source", "async def main(c):\n    print('ran', [await c.get(k) for k in 'ab'])\n")
     page.click("#run")
     page.wait_for_function("printed.textContent")

@@ -135,7 +135,7 @@ def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
     away = page.get_by_text("does not answer")
     with Demo(file=tmp_path / "cluster.toml") as demo, Link.to(demo.cluster) as link:
         with serving(demo.cluster.path, port) as address:
-            page.goto(address + "#program=abc")
+            page.goto(address + "#app=abc")
             first = leader(page)
             assert page.is_hidden("#start") and page.is_hidden("#tabs"), "a stranger's"
             page.get_by_role("button", name="2: 0. Change it").click()

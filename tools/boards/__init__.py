@@ -18,7 +18,7 @@ Images of MicroPython:
     freeze.py       puts modules into an image; application.py reads and changes it
 
 A running cluster:
-    source.py       finds mistakes in a user's program; program.py sends it to the boards
+    source.py       finds mistakes in a user's app; apps.py sends it to the boards
     patch.py        sends changed modules of the firmware by radio
     status.py       shows what is wrong, and what to do
     radio.py        shows how well the boards hear each other

@@ -39,7 +39,7 @@ class Flash:
     or what has its methods.
 
     `image`: a file, else what fits is found. `role`: of boards that are new to the cluster file.
-    `app`: the file with a program for the nodes. Raises BoardError if that one has a mistake.
+    `app`: the file with an app for the nodes. Raises BoardError if that one has a mistake.
     """
 
     def __init__(self, path, talk, image=None, role=NODE, app=None):
@@ -47,7 +47,7 @@ class Flash:
         self._talk = talk
         self._file = image
         self._role = role
-        self._program = provision.program(pathlib.Path(app)) if app else {}
+        self._app = provision.compiled_app(pathlib.Path(app)) if app else {}
         self._images = {}  # kind of a chip: the images.Image with our firmware
         self._written = {}  # Port: kind of the chip that has such an image since this run
         self._blank = set()  # chips of the nodes that remember no cluster
@@ -280,7 +280,7 @@ class Flash:
             self._talk.say(port.name, text % entry.id)
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         if entry.role == NODE:
-            files |= self._program
+            files |= self._app
         with self._or_official(port), _awake(port) as board:
             if provision.look(board).chip != entry.chip:
                 raise BoardError("another board is at %s now: run this again" % port.name)

@@ -1,18 +1,18 @@
 """Sends changed modules of the firmware to all boards by radio: `raftnow update --radio`. On the
-boards, firmware.programs.patches loads them."""
+boards, firmware.apps.patches loads them."""
 
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.firmware.admin import FIRMWARE, ORDER_PATCH, ORDER_RESTART
-from raftnow.firmware.programs import patches
+from raftnow.firmware.apps import patches
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import REFUSED
 from raftnow.raft.message import STALE
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.program import PackedApp, pack, push
+from raftnow.tools.boards.apps import PackedApp, pack, push
 from raftnow.tools.boards.source import check_size
 from raftnow.tools.boards.update import rolling
 

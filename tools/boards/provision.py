@@ -1,4 +1,4 @@
-"""What a board has as files: what starts the firmware, the config, a program of its owner's.
+"""What a board has as files: what starts the firmware, the config, an app of its owner's.
 
 The firmware's modules are no files: they are frozen into MicroPython (tools/boards/firmware.py).
 """
@@ -13,7 +13,7 @@ from raftnow.tools.boards import BoardError, partitions, source
 from raftnow.tools.boards.serial import SerialBoard
 
 CONFIG = "/config.json"
-_PROGRAM, _SOURCE = "/app.mpy", "/app.py"
+_APP, _SOURCE = "/app.mpy", "/app.py"
 _LOGS = ("/boot.log", "/crash.old", "/crash.log")
 _UP, _UP_S = ", up", 10  # what a board says when it takes part
 
@@ -113,12 +113,12 @@ def forget(board):
     board.run(_FORGET)
 
 
-def program(path):
-    """{path on the board: bytes} of the program in the file `path`, compiled: a board lacks the
+def compiled_app(path):
+    """{path on the board: bytes} of the app in the file `path`, compiled: a board lacks the
     memory for that. BoardError names the line of a mistake, or says that it is too long."""
     module = source.compiled(path, _SOURCE[1:])
-    source.check_program_size(path.name, len(module))
-    return {_PROGRAM: module}
+    source.check_app_size(path.name, len(module))
+    return {_APP: module}
 
 
 def logs(port):
@@ -142,6 +142,6 @@ def provision(board, files, config):
         if there.get(path) != hashlib.sha256(data).hexdigest():
             board.write(path, data)
             sent += 1
-    if _PROGRAM in files and _SOURCE in there:
+    if _APP in files and _SOURCE in there:
         board.delete(_SOURCE)  # MicroPython would take it first
     return sent

@@ -1,4 +1,4 @@
-"""Finds mistakes in a user's program, before boards get it."""
+"""Finds mistakes in a user's app, before boards get it."""
 
 import ast
 import re
@@ -12,7 +12,7 @@ from raftnow.firmware.cluster import Cluster
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
 
-# Bytes of a compiled program. On a chip, it needs twice as much memory: one of 20 KB was too big.
+# Bytes of a compiled app. On a chip, it needs twice as much memory: one of 20 KB was too big.
 SIZE_MAX = 18 * 1024
 _COROUTINES = {name for name, what in vars(Cluster).items() if iscoroutinefunction(what)}
 # In these places, nothing awaits a coroutine later.
@@ -49,8 +49,8 @@ def check_size(name: str, size: int, most: int, instead: str) -> None:
         raise BoardError(text % (name, size / 1024, most // 1024, instead))
 
 
-def check_program_size(name: str, size: int) -> None:
-    """The same for a user's program."""
+def check_app_size(name: str, size: int) -> None:
+    """The same for a user's app."""
     check_size(name, size, SIZE_MAX, "shorten its texts and tables, or leave something out")
 
 
@@ -73,7 +73,7 @@ def _mistake(path, line, what):
 
 
 def _check_awaits(path, tree):
-    """Raise BoardError if the program forgets to await a change of the cluster, as it would never
+    """Raise BoardError if the app forgets to await a change of the cluster, as it would never
     be made."""
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):

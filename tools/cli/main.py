@@ -22,7 +22,7 @@ FIRST = {
     "raftnow status": "see how the nodes are, and what to do",
     "raftnow set lamp 1": "set the value lamp to 1, on all nodes",
     "raftnow get": "show all values",
-    "raftnow app push lamp.py": "run your program on all nodes",
+    "raftnow app push lamp.py": "run your app on all nodes",
     "raftnow fault kill leader": "in the demo: another node takes over",
 }
 # {heading in --help: {command: its module in this package}}. A module is imported only when one of
@@ -42,7 +42,7 @@ SECTIONS = {
     },
     "Manage a cluster": {
         "status": "cluster",
-        "app": "programs",
+        "app": "apps",
         "radio": "cluster",
         "transfer": "cluster",
         "cluster": "cluster",

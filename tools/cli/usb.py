@@ -36,7 +36,7 @@ def flash(
     app: Annotated[
         pathlib.Path | None,
         typer.Option(
-            exists=True, dir_okay=False, help="A program for the boards that are flashed now."
+            exists=True, dir_okay=False, help="An app for the boards that are flashed now."
         ),
     ] = None,
     dry_run: Annotated[
@@ -49,7 +49,7 @@ def flash(
 ):
     """Make a cluster of the boards on USB, or add them to it.
 
-    They get MicroPython, raftnow and your program. You can stop this and
+    They get MicroPython, raftnow and your app. You can stop this and
     run it again at any time. docs/first-boards.md explains each step.
     """
     module = import_extra("raftnow.tools.boards.flash")
@@ -58,7 +58,7 @@ def flash(
 
     if dry_run:
         if app:
-            size = sum(map(len, provision.program(app).values()))
+            size = sum(map(len, provision.compiled_app(app).values()))
             progress("%s: %.1f KB when compiled" % (app.name, size / 1024))
         for line in firmware.rehearse():
             progress(line)
@@ -68,7 +68,7 @@ def flash(
         run = module.Flash(cluster, talk, image, role, app)
         ok = run.run(chosen)
     if ok and app and 0 in [board.id for board in Cluster.load(cluster).boards]:  # a collector
-        text = "if the cluster has a program from 'raftnow app push', it still runs that one:"
+        text = "if the cluster has an app from 'raftnow app push', it still runs that one:"
         progress("%s 'raftnow app push %s' replaces it" % (text, app))
     raise typer.Exit(0 if ok else 1)
 

@@ -31,7 +31,7 @@ def demo(
     seconds: Annotated[float, typer.Option(help="End after this many seconds; 0: never.")] = 0,
     app: Annotated[
         pathlib.Path | None,
-        typer.Option("--app", exists=True, dir_okay=False, help="Your program, for all nodes."),
+        typer.Option("--app", exists=True, dir_okay=False, help="Your app, for all nodes."),
     ] = None,
     seed: Annotated[
         int,
@@ -46,7 +46,7 @@ def demo(
     ] = "",
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
-    from raftnow.tools.boards.program import load as check
+    from raftnow.tools.boards.apps import load as check
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
     from raftnow.tools.demo.gateway import home_at
@@ -59,10 +59,10 @@ def demo(
         make = partial(BrokenDemo, bug)
     if app:
         check(app, is_source=True)
-    program = {app.stem: app.read_bytes()} if app else {}
+    modules = {app.stem: app.read_bytes()} if app else {}
     viewer = None if plain else import_viewer()
     home = home_at(broker) if broker else {}
-    with make(nodes=nodes, port=port, program=program, seed=seed or None, home=home) as running:
+    with make(nodes=nodes, port=port, apps=modules, seed=seed or None, home=home) as running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (nodes, cluster.port))
         raftnow = "raftnow" if shutil.which("raftnow") else sys.argv[0]
@@ -120,12 +120,12 @@ def _window(instead):
 
 
 def load(path, is_source):
-    """Load the program in a file that was dropped on the window. `is_source`: see
-    tools.boards.program.load. Raises ValueError."""
-    from raftnow.tools.boards import BoardError, program
+    """Load the app in a file that was dropped on the window. `is_source`: see
+    tools.boards.apps.load. Raises ValueError."""
+    from raftnow.tools.boards import BoardError, apps
 
     try:
-        return program.load(pathlib.Path(path), is_source)
+        return apps.load(pathlib.Path(path), is_source)
     except BoardError as error:
         raise ValueError(str(error)) from None
 

@@ -14,9 +14,9 @@ from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.timeline import History, Live
 from raftnow.host_ui.web_ui.presenter import Page
 from raftnow.tools.build import ROOT
+from raftnow.tools.demo.app_output import AppOutput
+from raftnow.tools.demo.apps import TURN_MS
 from raftnow.tools.demo.collector import SimulatedCollector
-from raftnow.tools.demo.program_output import ProgramOutput
-from raftnow.tools.demo.programs import TURN_MS
 from raftnow.tools.demo.world import LiveWorld
 
 NODES = 5
@@ -53,7 +53,7 @@ class BrowserDemo:
     def __init__(self) -> None:
         self._printed: list[str] = []
         self.cluster = Cluster.create("demo", range(1, NODES + 1), faults=True)
-        self._output = ProgramOutput(self.cluster.nodes, self._printed.append)
+        self._output = AppOutput(self.cluster.nodes, self._printed.append)
         self.world = LiveWorld(self.cluster, SEED, self._output.say)
         cable: list[End] = []
         self._collector = SimulatedCollector(self.cluster, self.world, End(cable))
@@ -89,9 +89,9 @@ class BrowserDemo:
         """Carry out an order of the page, as JSON."""
         name, *how = json.loads(order)
         if name == "run":
-            self.world.own_program = {}
-            self.world.run(2 * TURN_MS)  # so that the same program starts again
-            self.world.own_program = {"app": how[0].encode()}
+            self.world.own_app = {}
+            self.world.run(2 * TURN_MS)  # so that the same app starts again
+            self.world.own_app = {"app": how[0].encode()}
         else:
             self._page.obey((name, *how))
 

@@ -86,4 +86,4 @@ class SimulatedCollector(Collector):
                 if action in _ACTIONS:
                     getattr(self._world, action)(*how)
             except (KeyError, TypeError, ValueError):
-                pass  # no program of ours sends that
+                pass  # no client of ours sends that

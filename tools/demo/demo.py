@@ -17,8 +17,8 @@ from pathlib import Path
 
 from raftnow.host_ui.client.cluster import BoardEntry, Cluster
 from raftnow.host_ui.client.printing import say
+from raftnow.tools.demo.app_output import AppOutput
 from raftnow.tools.demo.collector import SimulatedCollector
-from raftnow.tools.demo.program_output import ProgramOutput
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running
 from raftnow.tools.demo.world import LiveWorld
 
@@ -42,16 +42,16 @@ class Demo:
     """`nodes` simulated nodes and their collector at UDP `port`; 0: any free port. They run inside
     a `with` block. Raises DemoError.
 
-    `program`: {module: source}, the first one has `main`. `seed`, `special`: see
+    `app`: {module: source}, the first one has `main`. `seed`, `special`: see
     tools.demo.world.LiveWorld. `file`: the cluster file that is written, for other commands.
-    `tell(text)` is called with what programs print, and with errors.
+    `tell(text)` is called with what apps print, and with errors.
     """
 
     def __init__(
         self,
         nodes: int = 5,
         port: int = 0,
-        program: dict[str, bytes] | None = None,
+        app: dict[str, bytes] | None = None,
         seed: int | None = None,
         file: Path = CLUSTER_FILE,
         tell: Callable[[str], object] = lambda text: say(text, sys.stderr),
@@ -65,9 +65,9 @@ class Demo:
         self.cluster = Cluster.create(
             "demo", range(1, nodes + 1), port=port, faults=True, **settings
         )
-        self._output = ProgramOutput(self.cluster.nodes, tell)
+        self._output = AppOutput(self.cluster.nodes, tell)
         self.world = LiveWorld(self.cluster, seed, self._output.say, special)
-        self.world.own_program = program or {}
+        self.world.own_app = app or {}
         for node_id, node in self.world.nodes.items():
             self.cluster.boards.append(BoardEntry(node.mac.hex(), "node", node_id, is_ready=True))
         file.parent.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""The chip and the modules that a program on a simulated node finds.
+"""The chip and the modules that an app on a simulated node finds.
 
 Each board has its own modules: `machine.Pin(2)` is a pin of this board. Virtual boards use the
 modules in `fakes/`, too, but with another `_chip` (rigs.virtual).
@@ -19,11 +19,11 @@ from pathlib import Path
 from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
 
-from raftnow.firmware.programs.runner import INTERRUPTS_MAX
+from raftnow.firmware.apps.runner import INTERRUPTS_MAX
 
 FAKES = Path(__file__).parent / "fakes"
 RTC_BYTES = 2050
-# A program that computes for longer without a pause is stopped. A chip runs about 100 lines in a
+# An app that computes for longer without a pause is stopped. A chip runs about 100 lines in a
 # ms.
 TURN_MAX_MS = 1000
 LINES_MAX = 100 * TURN_MAX_MS
@@ -39,7 +39,7 @@ OTHERS = "bluetooth btree esp esp32 espnow framebuf network os requests select s
 
 
 class Blocked(KeyboardInterrupt):
-    """The program computes for too long without a pause."""
+    """The app computes for too long without a pause."""
 
 
 class Reset(KeyboardInterrupt):
@@ -54,7 +54,7 @@ class FakeChip:
     """The module `_chip` that the fakes use, for the board with this `mac`. `hands`: {pin: what a
     person has set there}, 1 while a button is pressed. `rtc`: a file for the RTC's memory.
     `now_us()`: the board's clock. `later(ms, call)` runs `call()` later, between two steps of the
-    program."""
+    app."""
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class FakeChip:
             self.held_us = limit_us
             self._interrupt()
 
-    # The counterpart of firmware.programs.stopper. It counts lines, as time stands still in a turn.
+    # The counterpart of firmware.apps.stopper. It counts lines, as time stands still in a turn.
 
     def begin_turn(self, app_files: set[str]) -> None:
         """Start to count the lines that run in these files, until the caller's sys.settrace."""
@@ -171,7 +171,7 @@ class FakeChip:
 
 
 class Modules:
-    """The modules that a program can import: its own, {name: source}, and those of a board.
+    """The modules that an app can import: its own, {name: source}, and those of a board.
     `say(text)` is called with what it prints."""
 
     def __init__(self, chip: FakeChip, sources: dict[str, bytes], say: Callable[[str], object]):
@@ -260,7 +260,7 @@ def _compile_app(source: bytes, file: str) -> CodeType:
 
 
 def _no_files(*arguments):
-    raise OSError("programs on simulated nodes cannot use files; on real boards they can")
+    raise OSError("apps on simulated nodes cannot use files; on real boards they can")
 
 
 def _module(name, **names):

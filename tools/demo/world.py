@@ -14,8 +14,8 @@ from random import Random
 from raftnow.firmware.health.crashes import Crashes
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.cluster import Cluster
+from raftnow.tools.demo.apps import TURN_MS, SimulatedPlatform
 from raftnow.tools.demo.fake_chip import RTC_BYTES
-from raftnow.tools.demo.programs import TURN_MS, SimulatedPlatform
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
 
@@ -47,13 +47,13 @@ class LiveNode(SimulatedNode):
 
         return Router(self)
 
-    def run_program(self, driver):
-        """Run the program for a moment, and the connection to the home's broker."""
+    def run_app(self, driver):
+        """Run the app for a moment, and the connection to the home's broker."""
         if driver.gateway is not None:
             driver.gateway.turn(driver.replica.now_ms())
         if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
             self.crashes.forget()
-        self.apps.turn(self.world.own_program)
+        self.apps.turn(self.world.own_app)
 
     def power_off(self):
         self.apps.power_off()
@@ -105,22 +105,22 @@ class AppWorld(World):
         self.say = say
         self._returns: dict[int, int] = {}  # node without power -> when it gets power again, us
         self._rebooting: set[int] = set()  # nodes that restart or sleep: they have power
-        # The program of all nodes until one comes by radio: {module: source}, first the one with
+        # The app of all nodes until one comes by radio: {module: source}, first the one with
         # `main`.
-        self.own_program: dict[str, bytes] = {}
+        self.own_app: dict[str, bytes] = {}
         super().__init__(*arguments, **options)
-        self._run_programs()
+        self._run_apps()
 
     def node_class(self, number):
         return LiveNode
 
-    def _run_programs(self, _=None):
-        self.at(self.now_us + 1000 * TURN_MS, self._run_programs, None)
+    def _run_apps(self, _=None):
+        self.at(self.now_us + 1000 * TURN_MS, self._run_apps, None)
         for node in list(self.nodes.values()):
             if node.alive and node.busy_until_us <= self.now_us:
                 node.wake_up(self.now_us)
                 try:
-                    node.run_program(node.driver)
+                    node.run_app(node.driver)
                 except (Exception, SystemExit) as error:  # it ends this node, not the demo
                     self._fails(node, error)
                 if node.alive:  # the app may have restarted the node, or put it to sleep
@@ -172,7 +172,7 @@ class LiveWorld(AppWorld):
     still.
 
     `seed`: with the same number, the nodes lead in the same order each time. `say(node, text)` is
-    called with what programs print, and with errors. `special`: {id: (class, settings)} of nodes
+    called with what apps print, and with errors. `special`: {id: (class, settings)} of nodes
     that are different from the others."""
 
     checks_class = Unchecked
@@ -235,7 +235,7 @@ class LiveWorld(AppWorld):
         if value or not node.hands.get(pin):
             node.hands[pin] = float(value)
             node.apps.touched(pin)
-        else:  # a click may be too short for a program that looks at its button now and then
+        else:  # a click may be too short for an app that looks at its button now and then
             self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (me, pin, turn))
 
     def _let_go(self, click):

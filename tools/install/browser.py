@@ -18,7 +18,7 @@ from raftnow.tools.boards import BoardError, firmware, flash, images
 from raftnow.tools.boards.ports import Port
 from raftnow.tools.install import webserial
 
-FILE, PROGRAM = Path("cluster.toml"), Path("app.py")
+FILE, APP_FILE = Path("cluster.toml"), Path("app.py")
 
 
 class Flash(flash.Flash):
@@ -80,16 +80,16 @@ class Installer:
         FILE.write_text(text)
         return _told(lambda: Cluster.load(FILE))
 
-    def install(self, role, home, program):
+    def install(self, role, home, source):
         """Add the board at the port to the cluster. `home`: that table of the cluster file as
-        JSON; `program`: its source, "" for none."""
+        JSON; `source`: its source, "" for none."""
 
         def run():
             cluster = Cluster.load(FILE)
             cluster.home = json.loads(home)
             _keep(cluster)
-            PROGRAM.write_text(program)
-            app = PROGRAM if program.strip() else None
+            APP_FILE.write_text(source)
+            app = APP_FILE if source.strip() else None
             talk = Talk()
             if not Flash(FILE, talk, None, role, app).run([Port(webserial.NAME)]):
                 raise BoardError(talk.last)

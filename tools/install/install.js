@@ -153,12 +153,12 @@ window.onbeforeunload = (event) => (now !== kept || $("go").disabled) && event.p
 // What the boards get.
 
 function showExtras() {
-  $("source").hidden = !$("with-program").checked;
+  $("source").hidden = !$("with-app").checked;
   $("home").hidden = !$("with-home").checked;
 }
 
-$("with-program").onchange = $("with-home").onchange = showExtras;
-$("source").value = localStorage.getItem("program") ?? ""; // that of *Try it*
+$("with-app").onchange = $("with-home").onchange = showExtras;
+$("source").value = localStorage.getItem("app") ?? ""; // that of *Try it*
 $("home").onsubmit = () => false;
 
 // A board.
@@ -179,7 +179,7 @@ $("go").onclick = async () => {
   const typed = { ...home, ...Object.fromEntries(new FormData($("home"))) };
   const filled = Object.entries(typed).filter(([, value]) => $("with-home").checked && value !== "");
   const served = JSON.stringify(Object.fromEntries(filled));
-  const isUp = await ask("install", $("role").value, served, $("with-program").checked ? $("source").value : "");
+  const isUp = await ask("install", $("role").value, served, $("with-app").checked ? $("source").value : "");
   $("written").hidden = true;
   $("written").removeAttribute("value"); // so that it moves until there is one
   if (isUp) set($("outcome"), { textContent: UP, className: "good" });

@@ -13,7 +13,7 @@ from struct import pack
 from typing import Any
 
 from raftnow.firmware.admin import ORDER_RUN
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE, number_of
+from raftnow.firmware.apps.app_files import FREE_IN_PIECE, number_of
 from raftnow.host_ui.client.database import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
@@ -25,7 +25,7 @@ from raftnow.tools.sim.node import RXBUF_BYTES, SimulatedNode
 from raftnow.tools.sim.scenario_parser import form, spelled
 
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
-_AGAIN_US = 100_000  # an order to run a program is repeated this often
+_AGAIN_US = 100_000  # an order to run an app is repeated this often
 _PATIENCE_US = 5_000_000  # and given up after this time
 
 
@@ -160,7 +160,7 @@ class Actions:
 
     @action("stall A TIME")
     def stall(self, me: int, ms: float):
-        """For this time, the node's program stands still. Its radio still receives frames."""
+        """For this time, the node's app stands still. Its radio still receives frames."""
         node = self.nodes[me]
         if node.alive:
             node.pause(self.now_us, self.now_us + round(ms * 1000))
@@ -184,7 +184,7 @@ class Actions:
 
     @action("propose A bytes HEX")
     def propose(self, me: int, command: bytes) -> Proposal:
-        """The program on the node proposes these bytes as a command."""
+        """The app on the node proposes these bytes as a command."""
         node = self.nodes[me]
         proposal = self.begin_proposal(me, command)
         if not node.alive:
@@ -198,7 +198,7 @@ class Actions:
 
     @action("read A", "read A LEVEL")
     def read(self, me: int, level: int = LINEARIZABLE) -> Reading:
-        """The program on the node reads the database as of now. `by lease`: the leader's lease
+        """The app on the node reads the database as of now. `by lease`: the leader's lease
         proves that it is current. `as it is`: what the node has applied, which may be old."""
         node = self.nodes[me]
         reading = Reading(me, node.boots, level, self.now_us)
@@ -227,7 +227,7 @@ class Actions:
             reading.values = contents(driver.machine)
 
     def begin_proposal(self, who: int, command: bytes) -> Proposal:
-        """A node's program or a client, `who`, proposes `command`."""
+        """A node's app or a client, `who`, proposes `command`."""
         proposal = Proposal(who, command, self.now_us)
         self.proposals.append(proposal)
         self._note(b"asked", who, command)
@@ -261,13 +261,13 @@ class Actions:
         """Tell the leader to `remove`, `promote` or `demote` A."""
         return self._order(lambda raft: membership.order(raft, member, role))
 
-    @action("program N")
-    def program(self, number: int):
-        """Give all nodes program N."""
+    @action("app N")
+    def app(self, number: int):
+        """Give all nodes app N."""
         self.push(b"app 500\n" + b"%500d" % number)
 
     def push(self, image: bytes):
-        """As `raftnow app push`: send `image` (tools.boards.program) to all nodes that have power,
+        """As `raftnow app push`: send `image` (tools.boards.apps) to all nodes that have power,
         then tell the leader to run it everywhere. Tries for some seconds."""
         message = Message()
         message.type, message.src = PIECE, FIRST_PC
@@ -275,18 +275,18 @@ class Actions:
         for node in self.alive():
             for message.offset in range(0, len(image), FREE_IN_PIECE):
                 message.data = image[message.offset : message.offset + FREE_IN_PIECE]
-                node.programs.deployment().on_piece(message)
+                node.apps.deployment().on_piece(message)
             self._wake(node)
-        self._run_program((message.digest, self.now_us + _PATIENCE_US))
+        self._run_app((message.digest, self.now_us + _PATIENCE_US))
 
-    def _run_program(self, order):
+    def _run_app(self, order):
         number, until_us = order
 
         def give(raft):
-            self.nodes[raft.me].programs.order(ORDER_RUN, number)
+            self.nodes[raft.me].apps.order(ORDER_RUN, number)
 
         if not self._order(give) and self.now_us < until_us:
-            self.at(self.now_us + _AGAIN_US, self._run_program, order)
+            self.at(self.now_us + _AGAIN_US, self._run_app, order)
 
     def _order(self, give):
         leader = self.leader()

@@ -27,7 +27,7 @@ KINDS = (
     "transfers",
     "changes",
     "crashes",
-    "programs",
+    "apps",
     "committed",
 )
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs

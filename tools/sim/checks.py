@@ -16,7 +16,7 @@ what clients, radio and flash add to it.
     durable before sent    a node sends no term, vote or entry that is not on its flash yet
     durable majority       a committed entry is on the flash of a majority of the voters
     database               a node's database is the result of the committed entries up to there
-    programs               a node runs only programs that the cluster has decided on
+    apps               a node runs only apps that the cluster has decided on
     durability             if a client was told COMMITTED, that entry is committed for ever
     exactly once           a command is applied at most once, and never after it was refused
     linearizable reads     a read shows every change that any client knew of when the read began
@@ -130,7 +130,7 @@ class Checks(SafetyChecks):
         self._digests = [self._machine.digest()]  # of the database, by applied index
         self._tables = [crc32(self._sessions.snapshot())]  # of the sessions, by applied index
         self._configurations = [config.first]
-        self._programs = {0}  # programs that the cluster has decided on
+        self._apps = {0}  # apps that the cluster has decided on
         self._executions = {}  # index -> {command that the state machine applies: its answer}
         self._asked = {}  # command -> how often clients proposed it
         self._refused = {}  # command -> the Proposal that was refused for certain
@@ -269,7 +269,7 @@ class Checks(SafetyChecks):
             log.last_index,
             log.last_term,
             node.durable.writes,
-            node.driver.programs.runs,
+            node.driver.apps.runs,
         )
         # After most heartbeats, nothing has changed that the checks look at.
         if state != seen.state or self.answers:
@@ -403,8 +403,8 @@ class Checks(SafetyChecks):
         self._sessions.apply(index, entry[1], entry[2])
         self._digests.append(self._machine.digest())
         self._tables.append(crc32(self._sessions.snapshot()))
-        self.counts["programs"] += entry[1] == SHARED
-        self._programs.add(self._sessions.shared[metadata.APP])
+        self.counts["apps"] += entry[1] == SHARED
+        self._apps.add(self._sessions.shared[metadata.APP])
         before = self._configurations[-1]
         is_change = entry[1] == CONFIGURATION
         self._configurations.append(membership.decode(entry[2]) if is_change else before)
@@ -451,9 +451,9 @@ class Checks(SafetyChecks):
                 values = contents(node.driver.machine)
                 self.broken("database", what, node.id, values, raft.applied_index)
 
-        if node.driver.programs.runs not in self._programs:
-            what = "node %d runs program %d, which was never decided"
-            self.broken("programs", what, node.id, node.driver.programs.runs)
+        if node.driver.apps.runs not in self._apps:
+            what = "node %d runs app %d, which was never decided"
+            self.broken("apps", what, node.id, node.driver.apps.runs)
 
     def _answered(self, asked):
         if asked.code == COMMITTED:

@@ -35,7 +35,7 @@ _ELECTION_US = 600_000  # longer than an election takes
 _LOOK_US = 2000
 _LEASE_US = 150_000  # about as long as a lease lasts
 _TESTS = 8
-_AT_ONCE = (1, 1, 1, 2, 3, 20)  # how many changes a program makes without waiting
+_AT_ONCE = (1, 1, 1, 2, 3, 20)  # how many changes an app makes without waiting
 _HOUR_MS = 3_600_000
 _HELD_MS = 100
 _RECENT_FRAMES = 200  # how many frames are sent in some seconds
@@ -132,7 +132,7 @@ class Faults:
         self._every(1000 - 900 * strength, self.world.transfer, self._anyone)
 
     def kind_successions(self, strength):
-        """In every run, the leader changes while programs write, and while nobody hears it."""
+        """In every run, the leader changes while apps write, and while nobody hears it."""
         self._every(5000 - 4000 * strength, self._hand_over)
         self._every(10_000 - 8000 * strength, self._restart_unheard)
 
@@ -142,8 +142,8 @@ class Faults:
         self._every(3000 - 2500 * strength, self.world.change, role, self._anyone)
 
     def kind_programs(self, strength):
-        """PCs give the nodes new programs."""
-        self._every(5000 - 4000 * strength, self.world.program, partial(self.random.randrange, 4))
+        """PCs give the nodes new apps."""
+        self._every(5000 - 4000 * strength, self.world.app, partial(self.random.randrange, 4))
 
     def kind_wipes(self, strength):
         """The flash of nodes is erased, but never that of a majority of the voters."""
@@ -352,13 +352,13 @@ class Faults:
             self._write(self.random.choice(alive).id)
 
     def _write(self, me):
-        """The program of node `me` writes: often several changes at once, sometimes more than fit
+        """The app of node `me` writes: often several changes at once, sometimes more than fit
         into its session or the log."""
         for _ in range(self.random.choice(_AT_ONCE)):
             self._propose(me)
 
     def _hand_over(self):
-        """The leader hands over while its program writes. Often nobody hears it from then on."""
+        """The leader hands over while its app writes. Often nobody hears it from then on."""
         leader = self.world.leader()
         if leader is None:
             return
@@ -485,11 +485,11 @@ def settle(world):
     demand(world, quiet, "a leader, equal logs")
     demand(world, _committed_everywhere(world), "a write on every node")
 
-    def one_program():
+    def one_app():
         # To agree on it takes one more entry, which may not be on all nodes yet.
-        return len({b.driver.programs.runs for b in world.alive()}) == 1 and quiet()
+        return len({b.driver.apps.runs for b in world.alive()}) == 1 and quiet()
 
-    demand(world, one_program, "one program")
+    demand(world, one_app, "one app")
     world.checks.finish()
 
 

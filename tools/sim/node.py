@@ -9,11 +9,11 @@ from collections import deque
 from functools import lru_cache, partial
 from random import Random
 
+from raftnow.firmware.apps.app_files import FREE_IN_PIECE, PIECES_MAX, AppFileSystem, load
+from raftnow.firmware.apps.current import AppManager
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.faults import Faults
-from raftnow.firmware.programs.current import AppManager
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE, PIECES_MAX, AppFileSystem, load
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ringstore import RingStore
 from raftnow.raft.auth import KeyRing, cluster_hash
@@ -307,10 +307,10 @@ class SimulatedNode:
         return self.driver
 
     @property
-    def programs(self) -> AppManager:
+    def apps(self) -> AppManager:
         """The apps of a node that has power."""
-        assert self.running.programs is not None
-        return self.running.programs
+        assert self.running.apps is not None
+        return self.running.apps
 
     @property
     def raft(self):
@@ -373,11 +373,11 @@ class SimulatedNode:
         return self.random.randrange(n)
 
     def modules(self):
-        """{name: source} of the program that came by radio, first the module with `main`; {} if
+        """{name: source} of the app that came by radio, first the module with `main`; {} if
         there is none. Raises ValueError if it cannot be read."""
         found = {}
-        if self.programs.runs:
-            folder = AppFileSystem(load(self.files, self.programs.runs))
+        if self.apps.runs:
+            folder = AppFileSystem(load(self.files, self.apps.runs))
             source = bytearray(PIECES_MAX * FREE_IN_PIECE)
             for name in folder.names:
                 size = folder.open("/%s.mpy" % name, "rb").readinto(source)

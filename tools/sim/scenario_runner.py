@@ -264,7 +264,7 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("propose A WORDS")
     def propose(self, me, words):
-        """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: the program on node A
+        """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: the app on node A
         changes the database. `set 2 1..9` makes nine changes, one after another, and so does
         `set 1..9 2`."""
         if len(words) < 2 or words[0] not in _CHANGES:

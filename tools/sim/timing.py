@@ -21,7 +21,7 @@ TABLE = {
     "entry": Part(40, "each log entry of a frame, read or written", "3,000 instructions"),
     "handle": Part(1060, "the core's work for a frame", "79,000 instructions"),
     "encode": Part(1230, "a frame that is made and signed", "93,000 instructions"),
-    "own": Part(650, "a command of the node's own program", "49,000 instructions"),
+    "own": Part(650, "a command of the node's own app", "49,000 instructions"),
     "core": Part(1340, "a log entry: core, log and journal", "100,000 instructions"),
     "command": Part(280, "each command in a log entry", "21,000 instructions"),
     "work": Part(790, "a turn of the loop with work", "60,000 instructions"),

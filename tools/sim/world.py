@@ -186,7 +186,7 @@ class World(Actions):
         self._wake(node)
 
     def _call(self, node, function):
-        """The program on the node calls `function(driver)`, as soon as the processor is free."""
+        """The app on the node calls `function(driver)`, as soon as the processor is free."""
         if node.busy_until_us > self.now_us:
             node.calls.append(function)
             self._arm(node, node.busy_until_us)

@@ -82,7 +82,7 @@ class Nemesis:
             self._demo.start(node)
 
     def resets(self):
-        """How often boards have restarted by themselves, because their program failed."""
+        """How often boards have restarted by themselves, because their app failed."""
         return self._boots() - self._switched_on
 
     def _boots(self):

@@ -99,7 +99,7 @@ class WDT:
 
 class Timer:
     """One of four timers. `_chip` counts the time. `callback(timer)` runs between two instructions
-    of the program, or while it sleeps."""
+    of the app, or while it sleeps."""
 
     ONE_SHOT = 0
     PERIODIC = 1
@@ -236,7 +236,7 @@ class Pin:
         _chip.watch(self._id, self._changed)
 
     def _changed(self):
-        """`_chip` calls this between two instructions of the program."""
+        """`_chip` calls this between two instructions of the app."""
         edge = Pin.IRQ_RISING if self.value() else Pin.IRQ_FALLING
         if self._handler is not None and self._trigger & edge:
             self._handler(self)

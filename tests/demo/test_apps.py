@@ -1,4 +1,4 @@
-"""Programs on simulated nodes: pins, clock, and errors."""
+"""Apps on simulated nodes: pins, clock, and errors."""
 
 from pathlib import Path
 
@@ -10,10 +10,10 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 def runs(source, nodes=1):
-    """(a world whose nodes run this program and have a leader, the list of its output)"""
+    """(a world whose nodes run this app and have a leader, the list of its output)"""
     world, said = lives(nodes)
     assert world.run_until_true(world.leader, LEADER_MS)
-    world.own_program = {"app": source.encode()}
+    world.own_app = {"app": source.encode()}
     return world, said
 
 
@@ -69,7 +69,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
         ),
     ],
 )
-def test_a_program_that_fails_is_reported_with_its_line_and_restarted(source, what):
+def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what):
     world, said = runs(source)
     world.run(500)
     assert said[0][1].startswith("app.py " + what)
@@ -81,7 +81,7 @@ def test_a_program_that_fails_is_reported_with_its_line_and_restarted(source, wh
 
 
 @pytest.mark.parametrize("busy", ["pass", "time.sleep(0.1)"])
-def test_a_program_that_blocks_is_stopped_with_its_line(busy):
+def test_an_app_that_blocks_is_stopped_with_its_line(busy):
     source = "import time\nasync def main(c):\n  while True:\n    " + busy
     world, said = runs(source)
     world.run(5000)
@@ -90,7 +90,7 @@ def test_a_program_that_blocks_is_stopped_with_its_line(busy):
     assert world.leader()
 
 
-def test_a_program_that_blocks_at_its_end_is_stopped():
+def test_an_app_that_blocks_at_its_end_is_stopped():
     world, said = runs("""
 import asyncio
 async def blocks():
@@ -108,7 +108,7 @@ async def main(cluster):
     assert said == [(1, "app.py line 12: ValueError: "), (1, "app.py is started again in 1 s")]
 
 
-def test_a_program_may_catch_the_errors_of_its_tasks():
+def test_an_app_may_catch_the_errors_of_its_tasks():
     world, said = runs("""
 import asyncio
 async def fails():
@@ -125,7 +125,7 @@ async def main(cluster):
     assert said == [(1, "caught")]
 
 
-def test_a_program_uses_the_simulated_clock():
+def test_an_app_uses_the_simulated_clock():
     world, said = runs("""
 import asyncio, time
 from machine import Timer

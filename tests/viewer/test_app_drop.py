@@ -1,4 +1,4 @@
-"""A program that is dropped on the window runs on all nodes."""
+"""An app that is dropped on the window runs on all nodes."""
 
 import pytest
 from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
@@ -19,21 +19,21 @@ def drop(window, path):
 
 @pytest.mark.slow
 def test_a_file_that_is_dropped_runs_on_all_nodes(open_window, qtbot, tmp_path):  # noqa: F811
-    program = tmp_path / "count.py"
+    app = tmp_path / "count.py"
     with Demo(3, file=tmp_path / "cluster.toml") as running:
         cluster = running.cluster
         window = open_window(cluster.port, cluster.key, cluster.title, load=load)
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
-        program.write_text("x = = 1\n")
-        drop(window, program)
+        app.write_text("x = = 1\n")
+        drop(window, app)
         assert "count.py, line 1: SyntaxError" in boxes(window)[0]
-        qtbot.waitUntil(lambda: node_fact(window, 1, "program") == "–")
+        qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "–")
         lines = "async def main(cluster):\n    await cluster.add(0, 1)\n"
-        program.write_text("DATA = %r\n" % bytes(6000) + lines)
-        drop(window, program)
-        qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "program"))
+        app.write_text("DATA = %r\n" % bytes(6000) + lines)
+        drop(window, app)
+        qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
         qtbot.waitUntil(lambda: (window.model.nodes[1].database or {}).get(0) == 3)
-        qtbot.waitUntil(lambda: node_fact(window, 1, "program") == "count.py")
+        qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
         qtbot.mouseMove(window.picture, window.picture._points[1].toPoint())
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())
         texts = [event.text for event in window.model.events]

@@ -7,7 +7,7 @@ stopped for good. If the node crashes repeatedly, it comes up without the app, s
 can arrive by radio. Each error is printed, logged, and sent to clients.
 
 This module uses no hardware and does not drive the event loop. A `Platform` does both
-(firmware.programs.board_runner, tools.demo.programs), in this order:
+(firmware.apps.board_runner, tools.demo.apps), in this order:
 
     while not runner.is_replaced():
         if runner.start_if_due():
@@ -194,7 +194,7 @@ class Runner:
 
     Args:
         replica: The node's firmware.replica.Replica.
-        programs: The node's firmware.programs.current.AppManager.
+        apps: The node's firmware.apps.current.AppManager.
         platform: The board or simulated node.
         crashes: The node's firmware.health.crashes.Crashes.
         is_boot: True if this is the first app since the node has started.
@@ -203,13 +203,13 @@ class Runner:
         run: The Run between `start_if_due` and `finish`, else None.
     """
 
-    def __init__(self, replica, programs, platform: Platform, crashes, is_boot: bool):
+    def __init__(self, replica, apps, platform: Platform, crashes, is_boot: bool):
         self.run: Run | None = None
         self._replica = replica
-        self._programs = programs
+        self._apps = apps
         self._platform = platform
         self._crashes = crashes
-        self._number = self._programs.runs
+        self._number = self._apps.runs
         self._modules = ["app"]  # the one with `main` first
         self._start_ms: int | None = replica.now_ms()  # of the current or next run; None: never
         self._backoff_ms = _BACKOFF_MIN_MS
@@ -220,8 +220,8 @@ class Runner:
         try:
             self._modules = platform.load(self._number)
         except Exception as error:  # whatever is in the file, the node keeps running
-            problem = "the new program cannot be read: %r" % error
-        self._programs.started(self._modules[0])
+            problem = "the new app cannot be read: %r" % error
+        self._apps.started(self._modules[0])
         if is_boot:
             problem = self._why_left_out() or problem
         else:
@@ -241,7 +241,7 @@ class Runner:
     def is_replaced(self) -> bool:
         """True once the node has to run another app. It stays True if this app is ordered again
         while it is being stopped: the next Runner then starts it afresh."""
-        if self._programs.runs != self._number:
+        if self._apps.runs != self._number:
             self.retire()
         return self._is_retired
 
@@ -250,7 +250,7 @@ class Runner:
         now_ms = self._replica.now_ms()
         if self._sleep is not None:
             request, latest_ms = self._sleep
-            if now_ms >= latest_ms or not self._programs.is_outdated():
+            if now_ms >= latest_ms or not self._apps.is_outdated():
                 self._sleep = None
                 self._sleep_unless_voter(request)
         if self._start_ms is None or now_ms < self._start_ms:
@@ -270,7 +270,7 @@ class Runner:
         if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
             self._is_stable = True
             self._backoff_ms = _BACKOFF_MIN_MS
-            self._programs.works()
+            self._apps.works()
             self._platform.on_stable()
         return True
 
@@ -316,7 +316,7 @@ class Runner:
     def _retry(self, error: BaseException) -> None:
         self._report("%s: %s" % (self._locate(error), _describe(error)))
         if self._backoff_ms > _BACKOFF_MIN_MS:
-            self._programs.give_up()  # the second failure in a row is a vote for a rollback
+            self._apps.give_up()  # the second failure in a row is a vote for a rollback
         self._platform.say("%s is started again in %d s" % (self.file, self._backoff_ms // 1000))
         self._start_ms = self._replica.now_ms() + self._backoff_ms
         self._backoff_ms = min(2 * self._backoff_ms, _BACKOFF_MAX_MS)
@@ -325,11 +325,11 @@ class Runner:
         """Do not start the app again before the next boot, and vote for a rollback."""
         self._start_ms = None
         self._report(text)
-        self._programs.give_up()
+        self._apps.give_up()
 
     def _report(self, text: str) -> None:
         self._platform.say(text)
-        self._programs.failed(text)
+        self._apps.failed(text)
 
     def _log(self, error: BaseException) -> None:
         try:

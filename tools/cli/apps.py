@@ -1,4 +1,4 @@
-"""Commands for the program that all nodes run: docs/your-program.md."""
+"""Commands for the app that all nodes run: docs/your-app.md."""
 
 import json
 from pathlib import Path
@@ -6,29 +6,29 @@ from typing import Annotated
 
 import typer
 
-from raftnow.firmware.admin import ORDER_RUN, PROGRAM
+from raftnow.firmware.admin import APP_STATUS, ORDER_RUN
+from raftnow.host_ui.client.apps import AppStatus, complaint_texts
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import say
-from raftnow.host_ui.client.programs import AppStatus, complaint_texts
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
+from raftnow.tools.boards.apps import load
+from raftnow.tools.boards.apps import push as send
 from raftnow.tools.boards.patch import look as look_at_firmware
-from raftnow.tools.boards.program import load
-from raftnow.tools.boards.program import push as send
 from raftnow.tools.cli.common import ClusterFile, Json, connect, fail, progress
 
 group = typer.Typer()
-app = typer.Typer()
-group.add_typer(app, name="app")
+commands = typer.Typer()
+group.add_typer(commands, name="app")
 ANSWER_S = 10
-FAILS_S = 4  # most mistakes of a new program show within this time
+FAILS_S = 4  # most mistakes of a new app show within this time
 LOOKS = 3  # so often we wait for FAILS_S: then nodes that crashed are back
 
 
-@app.callback(invoke_without_command=True)
+@commands.callback(invoke_without_command=True)
 def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = False):
-    """Show or change the program that all nodes run.
+    """Show or change the app that all nodes run.
 
-    Without a command, it shows which program runs, for how long, and its errors.
+    Without a command, it shows which app runs, for how long, and its errors.
     """
     if context.invoked_subcommand is not None:
         return
@@ -36,7 +36,7 @@ def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = Fals
         found = look(link, link.present())
     if as_json:
         nodes = {
-            node: told and {"program": told.name, "since_s": told.since_s, "error": told.complaint}
+            node: told and {"app": told.name, "since_s": told.since_s, "error": told.complaint}
             for node, told in found.items()
         }
         say(json.dumps(nodes))
@@ -44,33 +44,33 @@ def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = Fals
         say("\n".join(lines(found)))
 
 
-@app.command()
+@commands.command()
 def push(
     file: Annotated[
-        Path, typer.Argument(exists=True, help="Your program: a file, or a folder of files.")
+        Path, typer.Argument(exists=True, help="Your app: a file, or a folder of files.")
     ],
     cluster: ClusterFile = "",
 ):
-    """Run a program on all nodes. They get it by radio, and start it together."""
+    """Run an app on all nodes. They get it by radio, and start it together."""
     with connect(cluster) as link:
         members = link.present()
         firmware = look_at_firmware(link, link.wait_leader(ANSWER_S))
-        program = load(file, is_source=firmware is not None and not firmware.hashes)
-        size_kb = len(program.image) / 1024
-        progress("%s: %.1f KB for %d nodes" % (program.name, size_kb, len(members)))
-        holders = send(link, program, list(members))
-        change(link, members, holders, program.number)
+        app = load(file, is_source=firmware is not None and not firmware.hashes)
+        size_kb = len(app.image) / 1024
+        progress("%s: %.1f KB for %d nodes" % (app.name, size_kb, len(members)))
+        holders = send(link, app, list(members))
+        change(link, members, holders, app.number)
 
 
-@app.command()
+@commands.command()
 def back(cluster: ClusterFile = ""):
-    """Go back to the previous program. Run it again to undo that."""
+    """Go back to the previous app. Run it again to undo that."""
     with connect(cluster) as link:
         members = link.present()
         found = look(link, members)
         told = found[link.wait_leader(ANSWER_S)]
         if told is None or told.before == told.shall_run:
-            fail("there is no previous program: use 'raftnow app push' to run another one")
+            fail("there is no previous app: use 'raftnow app push' to run another one")
         change(link, members, [node for node in members if found[node]], told.before)
 
 
@@ -102,7 +102,7 @@ def _runs_another_app(link: Link, found: dict[int, AppStatus | None], number: in
     an old number, so its answer is confirmed by a linearizable read."""
     for node, report in found.items():
         if report and report.shall_run != number:
-            confirmed = link.read(node, ANSWER_S, LINEARIZABLE, PROGRAM).values_as(AppStatus)
+            confirmed = link.read(node, ANSWER_S, LINEARIZABLE, APP_STATUS).values_as(AppStatus)
             if confirmed:
                 return confirmed.shall_run != number
     return False
@@ -117,12 +117,12 @@ def _fail_as_replaced(found: dict[int, AppStatus | None], number: int) -> None:
     if not any(errors.values()):
         fail("the nodes run another app, and report no error of this one: try again")
     say("\n".join(complaint_texts(errors)))
-    fail("it fails on most nodes, so all nodes went back to the previous program")
+    fail("it fails on most nodes, so all nodes went back to the previous app")
 
 
 def look(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
-    """{id: which program the node runs, and its errors}; None if the node does not answer."""
-    readings = [link.client.read(node, link.now_ms(), STALE, PROGRAM) for node in members]
+    """{id: which app the node runs, and its errors}; None if the node does not answer."""
+    readings = [link.client.read(node, link.now_ms(), STALE, APP_STATUS) for node in members]
     link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)
     return {reading.node: reading.values_as(AppStatus) for reading in readings}
 
@@ -133,6 +133,6 @@ def lines(found):
             yield "node %d  does not answer" % node
             continue
         minutes, seconds = divmod(told.since_s, 60)
-        name = told.name or "no program"
+        name = told.name or "no app"
         yield "node %d  %s  for %d min %d s" % (node, name, minutes, seconds)
     yield from complaint_texts({node: told and told.complaint for node, told in found.items()})

@@ -1,6 +1,6 @@
 """Patches to the firmware: changed modules that arrive by radio and replace those in the image.
 
-A patch arrives and is saved like a program (firmware.programs.program_files). Its first name is
+A patch arrives and is saved like an app (firmware.apps.app_files). Its first name is
 that of the firmware that it is for. The others are modules, by their path inside the package, like
 "raft/log".
 """
@@ -9,7 +9,7 @@ import builtins
 import sys
 from hashlib import sha256
 
-from raftnow.firmware.programs import program_files
+from raftnow.firmware.apps import app_files
 from raftnow.firmware.source_hashes import HASHES
 from raftnow.firmware.storage.files import Files
 
@@ -20,7 +20,7 @@ installed = 0  # the number of the patch that this node runs with
 
 def firmware_name(hashes):
     """The name of the firmware whose sources have these `hashes`."""
-    return str(program_files.number_of(sha256(hashes).digest()))
+    return str(app_files.number_of(sha256(hashes).digest()))
 
 
 def install(number):
@@ -30,11 +30,11 @@ def install(number):
     patch is for another firmware."""
     global installed
     files = Files()
-    if not program_files.is_whole(files, number):
+    if not app_files.is_whole(files, number):
         return 0
-    names = program_files.mount(files, number)
+    names = app_files.mount(files, number)
     if names[0] != firmware_name(HASHES):
-        program_files.unmount()
+        app_files.unmount()
         return -number
     usual_import = builtins.__import__
 
@@ -52,7 +52,7 @@ def install(number):
     for name in names[1:]:
         import_patched(_PACKAGE + name.replace("/", "."))
     builtins.__import__ = usual_import
-    program_files.unmount()
+    app_files.unmount()
     installed = number
     return number
 

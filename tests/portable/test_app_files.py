@@ -1,12 +1,12 @@
-"""A program arrives in pieces, and its file can be imported. Damaged files are deleted."""
+"""An app arrives in pieces, and its file can be imported. Damaged files are deleted."""
 
 import os
 import sys
 from hashlib import sha256
 
-from raftnow.firmware.programs import program_files
-from raftnow.firmware.programs.deploy import SPARE_KB
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE
+from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.app_files import FREE_IN_PIECE
+from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.storage.files import Files
 from raftnow.tools.sim.rng import Rng
 from tests.portable.folder import TemporaryFolder
@@ -48,17 +48,17 @@ def image_of(letter, size=_SIZE):
 
 
 def number_of(image):
-    return program_files.number_of(sha256(image).digest())
+    return app_files.number_of(sha256(image).digest())
 
 
 def arrive(image, rng):
-    """All pieces arrive in random order, some of them twice. Returns the program's number."""
+    """All pieces arrive in random order, some of them twice. Returns the app's number."""
     number = number_of(image)
-    download = program_files.Download(FILES, number, len(image))
+    download = app_files.Download(FILES, number, len(image))
     offsets = list(range(0, len(image), FREE_IN_PIECE))
     while offsets:
         assert download.wanted() == min(offsets)
-        assert not program_files.is_whole(FILES, number)
+        assert not app_files.is_whole(FILES, number)
         offset = offsets[rng.below(len(offsets))]
         assert download.missing()[offset // FREE_IN_PIECE // 8] >> offset // FREE_IN_PIECE % 8 & 1
         offsets.remove(offset)
@@ -70,24 +70,24 @@ def arrive(image, rng):
 
 
 def test_pieces_may_arrive_in_any_order_and_the_flash_hardly_wears():
-    """At most the blocks of the program and four more are erased."""
+    """At most the blocks of the app and four more are erased."""
     rng = Rng(1)
-    with Elsewhere("programs") as place:
+    with Elsewhere("apps") as place:
         kept = []
         for letter in b"abcde":
             image = image_of(bytes([letter]))
             erases = place.disk.erases if place.disk else 0
             if len(kept) > 2:
-                program_files.remove(FILES, kept[-3])
+                app_files.remove(FILES, kept[-3])
             kept.append(arrive(image, rng))
             if place.disk:
                 assert place.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
-            program = program_files.load(FILES, kept[-1])
-            assert b"".join([program.read(at) for at in range(0, _SIZE, FREE_IN_PIECE)]) == image
-            assert program.read(300) == image[300 : 2 * FREE_IN_PIECE]
-            program.close()
-        assert sorted(program_files.numbers(FILES)) == sorted(kept[-3:])
-        assert [program_files.is_whole(FILES, number) for number in kept[-4:]] == [
+            app = app_files.load(FILES, kept[-1])
+            assert b"".join([app.read(at) for at in range(0, _SIZE, FREE_IN_PIECE)]) == image
+            assert app.read(300) == image[300 : 2 * FREE_IN_PIECE]
+            app.close()
+        assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
+        assert [app_files.is_whole(FILES, number) for number in kept[-4:]] == [
             False,
             True,
             True,
@@ -95,11 +95,9 @@ def test_pieces_may_arrive_in_any_order_and_the_flash_hardly_wears():
         ]
 
 
-def test_the_modules_of_a_program_are_files_in_a_folder():
-    with Elsewhere("programs"):
-        folder = program_files.AppFileSystem(
-            program_files.load(FILES, arrive(image_of(b"a", 500), Rng(2)))
-        )
+def test_the_modules_of_an_app_are_files_in_a_folder():
+    with Elsewhere("apps"):
+        folder = app_files.AppFileSystem(app_files.load(FILES, arrive(image_of(b"a", 500), Rng(2))))
         assert folder.names == ["lamp", "rooms"]
         raises(OSError, folder.stat, "/lamp.py")
         assert folder.stat("/rooms.mpy")[0] == 0x8000
@@ -109,47 +107,47 @@ def test_the_modules_of_a_program_are_files_in_a_folder():
         folder.umount()
 
 
-def test_an_incomplete_or_damaged_program_is_deleted():
+def test_an_incomplete_or_damaged_app_is_deleted():
     image = image_of(b"a", 500)
     number = number_of(image)
-    with Elsewhere("programs"):
-        download = program_files.Download(FILES, number, len(image))
+    with Elsewhere("apps"):
+        download = app_files.Download(FILES, number, len(image))
         download.take(0, image[:FREE_IN_PIECE])
         download.close()
-        assert not program_files.is_whole(FILES, number)
+        assert not app_files.is_whole(FILES, number)
         arrive(image, Rng(3))
         with open("program.%d" % number, "r+b") as file:
             file.seek(250)
             file.write(b"b")
-        assert not program_files.is_whole(FILES, number) and os.listdir() == [], (
+        assert not app_files.is_whole(FILES, number) and os.listdir() == [], (
             "the file would only take room"
         )
         for size in (0, 1, 2, 5):
             with open("program.%d" % number, "wb") as file:
                 file.write(b"\xff" * size)
-            assert not program_files.is_whole(FILES, number)
+            assert not app_files.is_whole(FILES, number)
 
 
 def test_a_wrong_piece_is_ignored():
     image = image_of(b"a", 2 * FREE_IN_PIECE)
-    with Elsewhere("programs"):
-        download = program_files.Download(FILES, 1, len(image))
+    with Elsewhere("apps"):
+        download = app_files.Download(FILES, 1, len(image))
         whole = bytes(FREE_IN_PIECE)
         for offset, data in ((1, whole), (0, whole[1:]), (2 * FREE_IN_PIECE, b""), (9999, whole)):
             assert not download.take(offset, data)
         assert download.wanted() == 0
         download.close()
-        raises(OSError, program_files.Download, FILES, 1, 0xFFFF)
+        raises(OSError, app_files.Download, FILES, 1, 0xFFFF)
 
 
-def test_a_program_that_does_not_fit_leaves_nothing():
+def test_an_app_that_does_not_fit_leaves_nothing():
     """With more or less room on the flash, but never enough."""
     image = image_of(b"a", 40 * FREE_IN_PIECE)
     for free in range(0, 4 * _BLOCK, _BLOCK):
-        with Elsewhere("programs") as place:
+        with Elsewhere("apps") as place:
             if place.disk:
                 fill(free)
-            download = program_files.Download(FILES, number_of(image), len(image))
+            download = app_files.Download(FILES, number_of(image), len(image))
             try:
                 for offset in range(0, free + _BLOCK, FREE_IN_PIECE):
                     download.take(offset, image[offset : offset + FREE_IN_PIECE])
@@ -159,16 +157,16 @@ def test_a_program_that_does_not_fit_leaves_nothing():
             assert [name for name in os.listdir() if name.startswith("program.")] == []
 
 
-def test_a_program_can_arrive_while_another_one_fills_the_flash():
-    """It uses the reserve. A program that never becomes complete gives the reserve back."""
+def test_an_app_can_arrive_while_another_one_fills_the_flash():
+    """It uses the reserve. An app that never becomes complete gives the reserve back."""
     image = image_of(b"a", 50 * FREE_IN_PIECE)
-    with Elsewhere("programs") as place:
+    with Elsewhere("apps") as place:
         for _ in FILES.keep_reserve():
             pass
         kept_kb = FILES.reserve_kb()
         assert kept_kb > len(image) // 1024 + SPARE_KB
         for stops_after in (30, 50):
-            download = program_files.Download(FILES, number_of(image), len(image))
+            download = app_files.Download(FILES, number_of(image), len(image))
             for offset in range(0, stops_after * FREE_IN_PIECE, FREE_IN_PIECE):
                 take_all_room(place)
                 download.take(offset, image[offset : offset + FREE_IN_PIECE])
@@ -178,21 +176,21 @@ def test_a_program_can_arrive_while_another_one_fills_the_flash():
         assert True in download.check()
         assert not place.disk or 0 < FILES.reserve_kb() < kept_kb
         take_all_room(place)
-        program_files.remove(FILES, number_of(image))
+        app_files.remove(FILES, number_of(image))
         for _ in FILES.keep_reserve():
             pass
         assert FILES.reserve_kb() == kept_kb
 
 
 def test_an_empty_block_of_the_reserve_is_filled_again():
-    with Elsewhere("programs"):
+    with Elsewhere("apps"):
         assert len(list(FILES.keep_reserve())) == FILES.reserve_kb() // 4
         open("reserve.3", "wb").close()
         assert len(list(FILES.keep_reserve())) == 1 and not list(FILES.keep_reserve())
 
 
 def take_all_room(place):
-    """Fill the flash, as a program with a growing log does."""
+    """Fill the flash, as an app with a growing log does."""
     try:
         while place.disk:
             with open("other", "ab") as file:

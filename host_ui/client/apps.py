@@ -1,4 +1,4 @@
-"""Sends a program to all nodes by radio; for the nodes' side, see firmware/programs."""
+"""Sends an app to all nodes by radio; for the nodes' side, see firmware/apps."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from struct import calcsize, unpack_from
 from typing import TYPE_CHECKING
 
-from raftnow.firmware.admin import PROGRAM
-from raftnow.firmware.programs.current import HEAD
-from raftnow.firmware.programs.deploy import SPARE_KB
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE, pieces_of
+from raftnow.firmware.admin import APP_STATUS
+from raftnow.firmware.apps.app_files import FREE_IN_PIECE, pieces_of
+from raftnow.firmware.apps.current import HEAD
+from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client.requests import Reading
 from raftnow.raft.message import STALE
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 AIRTIME_SHARE = 0.1
 ASK_EVERY = 4  # pieces, before one node is asked how much it has
-TURN_MS = 500  # how long to wait while another PC sends a program
+TURN_MS = 500  # how long to wait while another PC sends an app
 ROUNDS_MAX = 200  # how often missing pieces are sent again: a bad radio needs far fewer
 TRIES = 3  # to get an answer from a majority: the radio may be busy for a while
 
@@ -34,7 +34,7 @@ def node_names(nodes: Iterable[int], count: int) -> str:
 
 
 def complaint_texts(complaints: Mapping[int, str | None]) -> list[str]:
-    """`complaints` of nodes about their program, as sentences: one for all nodes with the same
+    """`complaints` of nodes about their app, as sentences: one for all nodes with the same
     complaint."""
     nodes: dict[str, list[int]] = {}
     for node, complaint in complaints.items():
@@ -45,30 +45,30 @@ def complaint_texts(complaints: Mapping[int, str | None]) -> list[str]:
 
 @dataclass(slots=True, frozen=True)
 class AppStatus:
-    """What a node says about its programs. Each program has a number; 0: no program."""
+    """What a node says about its apps. Each app has a number; 0: no app."""
 
     runs: int
-    shall_run: int  # the program of the cluster, as far as this node knows
+    shall_run: int  # the app of the cluster, as far as this node knows
     before: int  # the one before `shall_run`, to go back to; the same number if there is none
-    coming: int  # the program that was last sent to the node
+    coming: int  # the app that was last sent to the node
     missing: frozenset[int]  # offsets of the pieces of `coming` that the node still needs
-    free_kb: int  # free flash if a program did not fit, else 0
+    free_kb: int  # free flash if an app did not fit, else 0
     since_s: int
     name: str  # the file that runs; empty: none
-    error: str = ""  # what is wrong with the program that runs; empty: nothing
-    failed: str = ""  # why a newer program failed, after which the nodes went back to this one
+    error: str = ""  # what is wrong with the app that runs; empty: nothing
+    failed: str = ""  # why a newer app failed, after which the nodes went back to this one
 
     @property
     def complaint(self) -> str:
         """A problem that the user should know; empty: there is none."""
         if not self.failed:
             return self.error
-        text = "the new program failed (%s), so the nodes went back to %s"
+        text = "the new app failed (%s), so the nodes went back to %s"
         text %= (self.failed, self.name or "none")
         return "%s, which fails too (%s)" % (text, self.error) if self.error else text
 
     def share(self, size: int) -> float | None:
-        """How much of the next program, of `size` bytes, has arrived, 0 to 1; None: all of it."""
+        """How much of the next app, of `size` bytes, has arrived, 0 to 1; None: all of it."""
         missing = sum(offset < size for offset in self.missing)
         return 1 - missing / pieces_of(size) if missing else None
 
@@ -77,7 +77,7 @@ class AppStatus:
         """Decode the answer of a node. Raises ValueError."""
         size = calcsize(HEAD)
         if len(data) < size:
-            raise ValueError("too short for what a node says about its programs")
+            raise ValueError("too short for what a node says about its apps")
         runs, shall_run, before, coming, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
         missing = frozenset(FREE_IN_PIECE * n for n in range(bits.bit_length()) if bits >> n & 1)
@@ -88,9 +88,9 @@ class AppStatus:
 
 
 class Push:
-    """Sends `image`, the program `number`, to `nodes` (their ids). Call `step` until it returns
+    """Sends `image`, the app `number`, to `nodes` (their ids). Call `step` until it returns
     True. Then `problem` is a sentence if it failed; else `holds` are the nodes that have the
-    program. `silent`: those that do not answer."""
+    app. `silent`: those that do not answer."""
 
     def __init__(self, client: Client, number: int, image: bytes, nodes: list[int]):
         self.holds: list[int] = []
@@ -117,10 +117,10 @@ class Push:
                 turn, rest = divmod(len(self._missing), ASK_EVERY)
                 if not rest:  # its answer shows how far it is, also in other windows
                     node = self._nodes[turn % len(self._nodes)]
-                    self._client.read(node, now_ms, STALE, PROGRAM)
+                    self._client.read(node, now_ms, STALE, APP_STATUS)
         elif not self._readings:
             self._readings = [
-                self._client.read(node, now_ms, STALE, PROGRAM) for node in self._nodes
+                self._client.read(node, now_ms, STALE, APP_STATUS) for node in self._nodes
             ]
         elif all(reading.finished for reading in self._readings):
             return self._take_answers(now_ms) or bool(self.problem)
@@ -139,9 +139,9 @@ class Push:
                 if reading.reason:
                     self.silent.append(node)
                 else:
-                    self._count -= 1  # a PC in the place of a node runs no programs
+                    self._count -= 1  # a PC in the place of a node runs no apps
                 continue
-            # The first piece says which program comes. The node may have the other pieces already.
+            # The first piece says which app comes. The node may have the other pieces already.
             missing = running.missing if running.coming == self._number else {0}
             has_turn = has_turn or running.coming == self._number
             wanted |= missing
@@ -166,7 +166,7 @@ class Push:
     def _try_again(self):
         """Ask the silent nodes again: they may have missed the question. True: give up."""
         if self._tries == TRIES:
-            text = "only %d of %d nodes have the program, and %s do not answer: are they on?"
+            text = "only %d of %d nodes have the app, and %s do not answer: are they on?"
             missing = node_names(self.silent, 0)
             self.problem = text % (len(self.holds), self._count, missing)
             return True

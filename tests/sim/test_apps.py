@@ -1,11 +1,11 @@
-"""Programs on simulated nodes: they arrive in pieces, as source, and all nodes run the same
+"""Apps on simulated nodes: they arrive in pieces, as source, and all nodes run the same
 one."""
 
 import pytest
 
 from raftnow.firmware.admin import ORDER_RUN
 from raftnow.raft.core import Busy
-from raftnow.tools.boards import program
+from raftnow.tools.boards import apps
 from raftnow.tools.sim.world import World
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
@@ -20,14 +20,14 @@ def led(seed):
 
 
 def running(world):
-    return {node.driver.programs.runs for node in world.alive()}
+    return {node.driver.apps.runs for node in world.alive()}
 
 
-def test_a_node_has_the_sources_of_its_program(tmp_path):
-    """Also a node that was off when the program came, and after a power cut."""
+def test_a_node_has_the_sources_of_its_app(tmp_path):
+    """Also a node that was off when the app came, and after a power cut."""
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
-    made = program.load(tmp_path, is_source=True)
+    made = apps.load(tmp_path, is_source=True)
     world = led(1)
     assert world.nodes[1].modules() == {}
     late = next(me for me in world.nodes if me != world.leader())
@@ -44,36 +44,36 @@ def test_a_node_has_the_sources_of_its_program(tmp_path):
         assert node.modules() == {"house": MAIN.encode(), "rooms": ROOMS.encode()}
 
 
-def test_a_leader_does_not_order_a_program_that_it_does_not_have():
+def test_a_leader_does_not_order_an_app_that_it_does_not_have():
     """Else all nodes would wait for pieces that perhaps no node has."""
     world = led(2)
-    programs = world.nodes[world.leader()].driver.programs
+    apps = world.nodes[world.leader()].driver.apps
     with pytest.raises(Busy):
-        programs.order(ORDER_RUN, 7)
+        apps.order(ORDER_RUN, 7)
 
 
-def test_a_program_that_fails_on_most_nodes_is_replaced_by_the_previous_one():
+def test_an_app_that_fails_on_most_nodes_is_replaced_by_the_previous_one():
     world = led(3)
-    world.program(1)
+    world.app(1)
     world.run(1000)
     good = running(world)
-    world.program(2)
+    world.app(2)
     world.run(1000)
     assert len(running(world)) == 1 and running(world) != good
     for me in (1, 2, 3):
-        world.nodes[me].driver.programs.failed("app.py line 1: NameError: x")
-        world.nodes[me].driver.programs.give_up()
+        world.nodes[me].driver.apps.failed("app.py line 1: NameError: x")
+        world.nodes[me].driver.apps.give_up()
     assert world.run_until_true(lambda: running(world) == good, 5000)
 
 
 def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     world = World(1, 3)
     assert world.run_until_true(world.leader, 5000)
-    world.program(1)
+    world.app(1)
     world.run(2000)
-    programs = world.nodes[world.leader()].driver.programs
-    number = programs.runs
+    apps = world.nodes[world.leader()].driver.apps
+    number = apps.runs
     for incarnation in range(2, 100):
-        programs.note_failure(incarnation << 8 | 2, number)
+        apps.note_failure(incarnation << 8 | 2, number)
     world.run(1000)
-    assert number and programs.runs == number and programs._fails_on == []
+    assert number and apps.runs == number and apps._fails_on == []

@@ -1,13 +1,13 @@
-"""Shows what programs on simulated nodes print. If several print the same, it is shown once."""
+"""Shows what apps on simulated nodes print. If several print the same, it is shown once."""
 
 from collections.abc import Callable, Iterable
 
-from raftnow.host_ui.client.programs import complaint_texts
+from raftnow.host_ui.client.apps import complaint_texts
 
 TELL_S = 0.2  # equal lines of several nodes within this time are shown as one
 
 
-class ProgramOutput:
+class AppOutput:
     """Calls `tell(text)` with the output of the `nodes` (their ids)."""
 
     def __init__(self, nodes: Iterable[int], tell: Callable[[str], object]):

@@ -1,6 +1,6 @@
 """Runs an app on a board: the one that the cluster gave its nodes, or the board's own /app.py.
 
-The rules are in firmware.programs.runner. This module is their platform on MicroPython.
+The rules are in firmware.apps.runner. This module is their platform on MicroPython.
 """
 
 import asyncio
@@ -12,12 +12,12 @@ import time
 
 import machine
 
+from raftnow.firmware.apps import stopper
+from raftnow.firmware.apps.runner import GREEDY, POWER_FUNCTIONS, Platform, Run, Runner
 from raftnow.firmware.health import supervisor
-from raftnow.firmware.programs import stopper
-from raftnow.firmware.programs.runner import GREEDY, POWER_FUNCTIONS, Platform, Run, Runner
 from raftnow.raft.message import const
 
-_SLOW_MS = const(100)  # two heartbeats: if the program runs longer without `await`, it is warned
+_SLOW_MS = const(100)  # two heartbeats: if the app runs longer without `await`, it is warned
 _WARN_MS = const(10000)  # between two warnings
 _OURS = ("asyncio", "raftnow")  # modules that stay loaded
 
@@ -32,17 +32,17 @@ class BoardPlatform(Platform):
 
     Args:
         replica: The node's firmware.replica.Replica.
-        programs: The node's firmware.programs.current.AppManager.
+        apps: The node's firmware.apps.current.AppManager.
         is_boot: True if this is the first app since the board has started.
     """
 
-    def __init__(self, node, replica, programs, is_boot: bool):
+    def __init__(self, node, replica, apps, is_boot: bool):
         self._node = node
-        self._files = programs.files
+        self._files = apps.files
         self._modules = _others()
         self._is_mounted = False
         self._stopper: stopper.Stopper | None = None
-        self._runner = Runner(replica, programs, self, supervisor.get_crashes(), is_boot)
+        self._runner = Runner(replica, apps, self, supervisor.get_crashes(), is_boot)
 
     def run_until_replaced(self) -> None:
         """Run the node and the app until another app has to run."""
@@ -57,9 +57,9 @@ class BoardPlatform(Platform):
             else:
                 self._node.step()
         if self._is_mounted:
-            from raftnow.firmware.programs import program_files
+            from raftnow.firmware.apps import app_files
 
-            program_files.unmount()
+            app_files.unmount()
 
     def _run_tasks(self, run: Run) -> None:
         """Run the event loop until the app has ended."""
@@ -100,7 +100,7 @@ class BoardPlatform(Platform):
                 run.fail(KeyboardInterrupt(), violation)
 
     def _keep_reserve(self) -> None:
-        """Reserve flash for the next program, as this one may fill the rest."""
+        """Reserve flash for the next app, as this one may fill the rest."""
         for _ in self._files.keep_reserve():
             self._node.step()
 
@@ -109,10 +109,10 @@ class BoardPlatform(Platform):
     def load(self, number: int) -> list[str]:
         if not number:
             return ["app"]
-        from raftnow.firmware.programs import program_files
+        from raftnow.firmware.apps import app_files
 
         self._is_mounted = True
-        return program_files.mount(self._files, number)
+        return app_files.mount(self._files, number)
 
     def open(self, run: Run) -> None:
         loop = asyncio.new_event_loop()
@@ -197,13 +197,13 @@ def _others():
 
 
 def _go_home():
-    """Go back to the root folder. The program may have changed the folder, and the firmware uses
+    """Go back to the root folder. The app may have changed the folder, and the firmware uses
     relative paths."""
     os.chdir("/")
 
 
 class SlowWarning:
-    """Prints a warning if program `name` runs for too long without `await`."""
+    """Prints a warning if app `name` runs for too long without `await`."""
 
     def __init__(self, name):
         self._name = name
@@ -211,7 +211,7 @@ class SlowWarning:
         self._warned_ms = None
 
     def check(self, began_ms):
-        """The program has run from `began_ms` (ticks) until now."""
+        """The app has run from `began_ms` (ticks) until now."""
         now_ms = time.ticks_ms()
         took_ms = time.ticks_diff(now_ms, began_ms)
         if took_ms < _SLOW_MS:

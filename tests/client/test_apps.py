@@ -1,14 +1,14 @@
-"""A PC sends a program to all nodes: real drivers, and a simulated radio."""
+"""A PC sends an app to all nodes: real drivers, and a simulated radio."""
 
 import pytest
 
 from raftnow.collector import protocol
 from raftnow.firmware import metadata
-from raftnow.firmware.admin import ORDER_PATCH, ORDER_RUN, PROGRAM
-from raftnow.firmware.programs import program_files
+from raftnow.firmware.admin import APP_STATUS, ORDER_PATCH, ORDER_RUN
+from raftnow.firmware.apps import app_files
 from raftnow.firmware.storage import nvs
+from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.programs import AppStatus, Push
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.database import set_command
 from raftnow.raft.message import COMMITTED, ORDER, PIECE, POLL, STALE, STATUS
@@ -19,7 +19,7 @@ from tests.portable.network import told
 from tests.portable.testbed import KEY, Testbed
 
 SIZE = 20_000
-PIECES_A_SECTOR = 4096 // program_files.FREE_IN_PIECE
+PIECES_A_SECTOR = 4096 // app_files.FREE_IN_PIECE
 ERASE_MS = 60
 
 
@@ -91,17 +91,17 @@ class Workshop(Testbed):
         assert not push.problem
         yield from self.order(image, order)
 
-    def programs(self):
-        return {node.driver.programs.runs for node in self.on()}
+    def apps(self):
+        return {node.driver.apps.runs for node in self.on()}
 
     def is_one(self):
-        """True if all nodes run the program of their leader."""
+        """True if all nodes run the app of their leader."""
         leader = self.leader()
-        return leader and self.programs() == {leader.raft.sessions.shared[metadata.APP]}
+        return leader and self.apps() == {leader.raft.sessions.shared[metadata.APP]}
 
 
 def number_of(image):
-    return program_files.number_of(program_files.sha256(image).digest())
+    return app_files.number_of(app_files.sha256(image).digest())
 
 
 def image_of(letter, size=SIZE):
@@ -110,7 +110,7 @@ def image_of(letter, size=SIZE):
 
 @pytest.fixture
 def workshop(monkeypatch):
-    take = program_files.Download.take
+    take = app_files.Download.take
     made = []
 
     def slow(incoming, offset, data):
@@ -124,7 +124,7 @@ def workshop(monkeypatch):
         made.append(Workshop(**options))
         return made[-1]
 
-    monkeypatch.setattr(program_files.Download, "take", slow)
+    monkeypatch.setattr(app_files.Download, "take", slow)
     return make
 
 
@@ -151,13 +151,13 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
 
     shop.frames.clear()
     assert shop.run(10_000, step)
-    told = [one for one in shop.of(STATUS, 2) if one.part == PROGRAM]
+    told = [one for one in shop.of(STATUS, 2) if one.part == APP_STATUS]
     shares = [AppStatus.read(one.data).share(SIZE) for one in told]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
     order = shop.order(image)
     assert shop.run(2000, lambda: next(order))
-    assert shop.run(500, lambda: shop.programs() == {number_of(image)})
+    assert shop.run(500, lambda: shop.apps() == {number_of(image)})
     assert shop.now_ms - began_ms < 10_000
 
 
@@ -167,7 +167,7 @@ def test_a_push_that_fails_says_why(workshop):
     shop[2].off()
     push = shop.push(image_of(b"a"))
     assert shop.run(20_000, lambda: push.step(shop.now_ms))
-    what = "only 1 of 3 nodes have the program, and nodes 1, 2 do not answer: are they on?"
+    what = "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on?"
     assert push.problem == what
 
 
@@ -187,7 +187,7 @@ def test_a_client_waits_no_longer_than_for_an_erase(workshop):
     assert len(took_ms) > 50 and ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
 
 
-def test_all_nodes_run_one_program_in_the_end_whatever_loses_its_power(workshop):
+def test_all_nodes_run_one_app_in_the_end_whatever_loses_its_power(workshop):
     """At twenty moments: a follower, the leader, the PC, all nodes, or the collector."""
     shop = workshop(n=3, loss=0.05)
     runs = 0
@@ -208,7 +208,7 @@ def test_all_nodes_run_one_program_in_the_end_whatever_loses_its_power(workshop)
         shop.has_collector = True
         assert not has_pc or shop.run(30_000, lambda pc=pc: next(pc)), moment
         assert shop.run(20_000, shop.is_one), moment
-        after = shop.programs().pop()
+        after = shop.apps().pop()
         assert after in (runs, number_of(image)), moment
         ended.append(after == number_of(image))
         runs = after
@@ -227,9 +227,9 @@ def test_a_node_that_was_off_gets_it_from_the_others(workshop):
     assert shop.run(2000, lambda: next(order))
     shop.frames.clear()
     shop.boot(1, 2)
-    assert shop.run(20_000, lambda: shop.programs() == {number_of(image)})
+    assert shop.run(20_000, lambda: shop.apps() == {number_of(image)})
     said = len(shop.recorded(PIECE))
-    assert said < 1.6 * program_files.pieces_of(SIZE), "a piece that one node asks for reaches both"
+    assert said < 1.6 * app_files.pieces_of(SIZE), "a piece that one node asks for reaches both"
 
 
 def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
@@ -243,7 +243,7 @@ def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
 
 
-def test_recorded_pieces_and_strangers_bring_no_program(workshop):
+def test_recorded_pieces_and_strangers_bring_no_app(workshop):
     shop = workshop(n=3)
     old, new = image_of(b"a", 500), image_of(b"b", 500)
     sent = []
@@ -257,16 +257,16 @@ def test_recorded_pieces_and_strangers_bring_no_program(workshop):
     stranger.piece(number_of(old), old, 0, shop.now_ms)
     forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
     for number in shop.nodes:
-        program_files.remove(shop[number].files, number_of(old))
+        app_files.remove(shop[number].files, number_of(old))
         shop.boot(number)  # it has restarted, and knows no peers
         for frame in (*sent[0], forged):
             shop[number].radio.heard.append(frame)
     shop.run(1000)
-    assert [program_files.numbers(node.files) for node in shop.on()] == 3 * [[number_of(new)]]
-    assert shop.programs() == {number_of(new)}
+    assert [app_files.numbers(node.files) for node in shop.on()] == 3 * [[number_of(new)]]
+    assert shop.apps() == {number_of(new)}
 
 
-def test_a_patch_arrives_like_a_program_and_recorded_orders_change_nothing(workshop):
+def test_a_patch_arrives_like_an_app_and_recorded_orders_change_nothing(workshop):
     shop = workshop(n=3)
     shop[3].off()
     for letter in b"ab":
@@ -281,7 +281,7 @@ def test_a_patch_arrives_like_a_program_and_recorded_orders_change_nothing(works
         return {node.identity.numbers.get(nvs.PATCH) for node in shop.on()}
 
     assert shop.run(20_000, lambda: patches() == {number_of(image)}), "one node was off at first"
-    assert shop.programs() == {0}
+    assert shop.apps() == {0}
     recorded = [frame for frame in shop.from_pc if frame[1] == ORDER]
     assert len(recorded) >= 2
     for node in shop.on():
@@ -309,22 +309,22 @@ def test_a_recorded_piece_does_not_stop_a_node_from_asking(workshop):
     assert shop.run(15_000, is_one)
 
 
-def test_a_program_that_fails_on_most_nodes_is_taken_back_once(workshop):
+def test_an_app_that_fails_on_most_nodes_is_taken_back_once(workshop):
     shop = workshop(n=3)
     good, bad = image_of(b"a", 500), image_of(b"b", 500)
     for image in (good, bad):
         push = shop.pushes(image)
         assert shop.run(9000, lambda push=push: next(push))
         assert shop.run(500, shop.is_one)
-    shop[1].driver.programs.give_up()
+    shop[1].driver.apps.give_up()
     shop.run(5000)
-    assert shop.programs() == {number_of(bad)}, "it fails on only one of three nodes"
-    shop[2].driver.programs.give_up()
-    assert shop.run(3000, lambda: shop.programs() == {number_of(good)})
+    assert shop.apps() == {number_of(bad)}, "it fails on only one of three nodes"
+    shop[2].driver.apps.give_up()
+    assert shop.run(3000, lambda: shop.apps() == {number_of(good)})
     for number in shop.nodes:
-        shop[number].driver.programs.give_up()
+        shop[number].driver.apps.give_up()
     shop.run(5000)
-    assert shop.programs() == {number_of(good)}, "there is nothing to go back to"
+    assert shop.apps() == {number_of(good)}, "there is nothing to go back to"
 
 
 def test_the_reason_is_shown_until_the_next_push(workshop):
@@ -332,7 +332,7 @@ def test_the_reason_is_shown_until_the_next_push(workshop):
     good, bad = image_of(b"a", 500), image_of(b"b", 500)
 
     def complaint():
-        reading = shop.client.read(1, shop.now_ms, STALE, PROGRAM)
+        reading = shop.client.read(1, shop.now_ms, STALE, APP_STATUS)
         assert shop.run(1000, lambda: reading.finished)
         return reading.values.complaint
 
@@ -341,33 +341,33 @@ def test_the_reason_is_shown_until_the_next_push(workshop):
         assert shop.run(9000, lambda push=push: next(push))
         assert shop.run(500, shop.is_one)
     for number in (1, 2):
-        shop[number].driver.programs.failed("t.py line 8: NameError: x")
-        shop[number].driver.programs.give_up()
-    assert shop.run(3000, lambda: shop.programs() == {number_of(good)})
-    shop[1].driver.programs.started("door")
-    why = "the new program failed (t.py line 8: NameError: x), so the nodes went back to door.py"
+        shop[number].driver.apps.failed("t.py line 8: NameError: x")
+        shop[number].driver.apps.give_up()
+    assert shop.run(3000, lambda: shop.apps() == {number_of(good)})
+    shop[1].driver.apps.started("door")
+    why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
     shop.run(70_000)
     assert complaint() == why
     push = shop.push(good)
     assert shop.run(9000, lambda: push.step(shop.now_ms))
-    assert complaint() == "", "the user has pushed the old program again"
+    assert complaint() == "", "the user has pushed the old app again"
 
 
-def test_a_program_that_has_run_well_is_not_taken_back(workshop):
+def test_an_app_that_has_run_well_is_not_taken_back(workshop):
     """It may fail on all nodes at the same time later, for example without a leader."""
     shop = workshop(n=3)
     image = image_of(b"a", 500)
     push = shop.pushes(image)
     assert shop.run(9000, lambda: next(push) and shop.is_one())
     for number in shop.nodes:
-        shop[number].driver.programs.works()
-        shop[number].driver.programs.give_up()
+        shop[number].driver.apps.works()
+        shop[number].driver.apps.give_up()
     shop.run(5000)
-    assert shop.programs() == {number_of(image)}
+    assert shop.apps() == {number_of(image)}
 
 
-def test_two_programs_and_a_patch_sent_at_once_all_arrive(workshop):
-    """One after the other. A complete program stays until its PC has started it."""
+def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
+    """One after the other. A complete app stays until its PC has started it."""
     shop = workshop(n=3, loss=0.05)
     images = [image_of(b"a"), image_of(b"b")]
     waiting = [shop.pushes(image) for image in images] + [shop.pushes(image_of(b"c"), ORDER_PATCH)]
@@ -378,7 +378,7 @@ def test_two_programs_and_a_patch_sent_at_once_all_arrive(workshop):
 
     assert shop.run(60_000, are_done)
     assert shop.run(10_000, shop.is_one)
-    assert shop.programs() < {number_of(image) for image in images}
+    assert shop.apps() < {number_of(image) for image in images}
     patches = {number_of(image_of(b"c"))}
     assert shop.run(
         10_000, lambda: {b.identity.numbers.get(nvs.PATCH) for b in shop.on()} == patches
@@ -438,7 +438,7 @@ def test_a_node_restarts_with_the_patch_that_it_was_told(workshop):
     """The order may arrive before the patch."""
     shop = workshop(n=3)
     image = image_of(b"a", 500)
-    shop[1].driver.programs.restart(number_of(image))
+    shop[1].driver.apps.restart(number_of(image))
     shop.run(1000)
     assert not shop.done
     push = shop.pushes(image, ORDER_PATCH)
@@ -453,11 +453,11 @@ def test_a_damaged_file_does_not_stop_a_node(workshop):
     shop = workshop(n=3)
     push = shop.pushes(image_of(b"a", 2000))
     assert shop.run(20_000, lambda: next(push))
-    (number,) = program_files.numbers(shop[2].files)
+    (number,) = app_files.numbers(shop[2].files)
     for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
         file = shop[2].files.open("program.%d" % number, "wb")
         file.write(end)
         file.close()
         for offset in (0, 1 << 15):
             asked = told(POLL, 1, request=number, offset=offset)
-            shop[2].driver.programs.deployment().on_poll(asked)
+            shop[2].driver.apps.deployment().on_poll(asked)

@@ -1,20 +1,20 @@
-"""Gets a program to all nodes by radio, in pieces.
+"""Gets an app to all nodes by radio, in pieces.
 
 The PC (`raftnow app push`) broadcasts each piece once. Then it asks the nodes which pieces they
-miss, and repeats those. At last it orders the leader to run the program on all nodes
-(firmware.programs.current). A node that was off meanwhile asks the other nodes for the pieces:
+miss, and repeats those. At last it orders the leader to run the app on all nodes
+(firmware.apps.current). A node that was off meanwhile asks the other nodes for the pieces:
 
     PC                     node                   node that was off          node
      | ------ PIECE -------> |                     | -- POLL for a piece ----> |
      | --- POLL: missing? -> |                     | <------ PIECE ----------- |  for all
      | ---- ORDER: run ----> |  leader
 
-A node accepts only pieces of the program that it wants. Only a PC can make it want another one.
+A node accepts only pieces of the app that it wants. Only a PC can make it want another one.
 This module is loaded when it is first needed.
 """
 
 from raftnow.firmware import admin
-from raftnow.firmware.programs import program_files
+from raftnow.firmware.apps import app_files
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 
@@ -46,23 +46,23 @@ class Deployment:
         self._running = running
         self._on_push = on_push
         self._files = files
-        # Numbers of the complete programs; the one that was wanted last is at the end.
-        self._complete = program_files.numbers(files)
-        self._wanted = 0  # number of the program whose pieces we accept
-        self._download = None  # the program_files.Download of that program
+        # Numbers of the complete apps; the one that was wanted last is at the end.
+        self._complete = app_files.numbers(files)
+        self._wanted = 0  # number of the app whose pieces we accept
+        self._download = None  # the app_files.Download of that app
         self._check = None  # checks the download when it is complete
-        self._free_kb = 0  # free KB if that was too little for a program, else 0
+        self._free_kb = 0  # free KB if that was too little for an app, else 0
         self._pushed_ms = -_PUSH_MS  # when a PC last sent a piece
         self._due_ms = 0  # when to ask for the next piece
         self._tries = 0  # questions since a node has last answered
         self._place = 0  # which node to ask
 
     def holds(self, number):
-        """True if program `number` is complete on this node, or is 0."""
+        """True if app `number` is complete on this node, or is 0."""
         return not number or number in self._complete
 
     def tick(self, missing, now_ms):
-        """Do what is due; return when there is more to do. `missing`: number of the program that
+        """Do what is due; return when there is more to do. `missing`: number of the app that
         the cluster runs and this node lacks, 0 if none."""
         if self._check is not None:
             self._go_on_checking()
@@ -91,7 +91,7 @@ class Deployment:
         if self._check is not None:
             return
         if number != self._wanted:
-            # While one PC sends a program, another PC has to wait.
+            # While one PC sends an app, another PC has to wait.
             is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
             if is_busy or message.src < codes.FIRST_PC:
                 return
@@ -107,7 +107,7 @@ class Deployment:
                 self._free_kb = free_kb if is_short else 0
                 if is_short:
                     raise OSError("there is no room for it")
-                self._download = program_files.Download(self._files, number, message.total)
+                self._download = app_files.Download(self._files, number, message.total)
             if self._download.lacks(message.offset):  # if not, it may be a recording
                 self._tries = 0
                 # At a random time, so that nodes that lack the same piece do not ask together.
@@ -117,7 +117,7 @@ class Deployment:
             if self._download.take(message.offset, message.data):
                 self._check = self._download.check()
         except OSError as error:
-            print("raftnow: program %d cannot be saved: %s" % (number, error))
+            print("raftnow: app %d cannot be saved: %s" % (number, error))
             self._want(0)
             self._due_ms = now_ms + _RARELY_MS
 
@@ -131,7 +131,7 @@ class Deployment:
         self._wanted = number
 
     def remove_old(self):
-        """Delete programs that are not needed any more.
+        """Delete apps that are not needed any more.
 
         These stay: the one that runs, those that the cluster may run or return to, and the one that
         was wanted last, as its PC may not have ordered it yet. All stay while this node does not
@@ -142,7 +142,7 @@ class Deployment:
         for number in self._complete[:]:
             if number not in kept:
                 self._complete.remove(number)
-                program_files.remove(self._files, number)
+                app_files.remove(self._files, number)
 
     def _ask(self, number, now_ms):
         """Ask a node for the next piece: always the same node, as long as it answers."""
@@ -170,20 +170,20 @@ class Deployment:
         if number not in self._complete:
             return
         try:
-            program = program_files.load(self._files, number)
-            data = program.read(message.offset)
-        except program_files.DAMAGES:  # or there is no such piece
+            app = app_files.load(self._files, number)
+            data = app.read(message.offset)
+        except app_files.DAMAGES:  # or there is no such piece
             return
         raft = self._raft
         piece = raft.outbox.add(codes.PIECE, codes.EVERYONE, raft.term)
         piece.digest = number
-        piece.total = program.total
+        piece.total = app.total
         piece.offset = message.offset
         piece.data = data
-        program.close()
+        app.close()
 
     def progress(self):
-        """(number of the program that arrives; bits of its missing pieces; free KB if that is too
+        """(number of the app that arrives; bits of its missing pieces; free KB if that is too
         little for it, else 0)."""
         missing = b"" if self.holds(self._wanted) else _ALL_MISSING
         if self._check is not None:

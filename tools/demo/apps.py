@@ -1,6 +1,6 @@
 """Runs an app on a simulated node.
 
-The rules are in firmware.programs.runner. This module is their platform on CPython: each run has
+The rules are in firmware.apps.runner. This module is their platform on CPython: each run has
 its own asyncio loop, with the clock of the simulated world, and its own fake chip.
 """
 
@@ -11,10 +11,10 @@ import sys
 from collections.abc import Callable
 from traceback import walk_tb
 
-from raftnow.firmware.programs.runner import BLOCKED, Platform, Run, Runner
+from raftnow.firmware.apps.runner import BLOCKED, Platform, Run, Runner
 from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset, Unstoppable
 
-TURN_MS = 10  # a program runs this often, as in firmware.node
+TURN_MS = 10  # an app runs this often, as in firmware.node
 _ROUNDS = 8  # the asyncio loop runs at most so many times in a turn
 
 
@@ -75,7 +75,7 @@ class SimulatedPlatform(Platform):
         return self.chip
 
     def parts(self) -> list[dict]:
-        """The lamps, buttons and the like at the pins that the program uses, by pin."""
+        """The lamps, buttons and the like at the pins that the app uses, by pin."""
         parts = {} if self.chip is None else self.chip.parts
         return [parts[pin] for pin in sorted(parts)]
 
@@ -114,17 +114,17 @@ class SimulatedPlatform(Platform):
         """The Runner of the app that has to run, once the previous app has ended."""
         driver, runner = self._node.driver, self._runner
         if runner is not None:
-            if own != self._own and not driver.programs.runs:
+            if own != self._own and not driver.apps.runs:
                 runner.retire()  # the node's own app was edited in the browser
             if runner.run or not runner.is_replaced():
                 return runner
         self._own, self._runner = own, None
-        if driver.programs.runs or own:
+        if driver.apps.runs or own:
             self._runner = Runner(
-                driver.replica, driver.programs, self, self._node.crashes, self._is_boot
+                driver.replica, driver.apps, self, self._node.crashes, self._is_boot
             )
         else:
-            driver.programs.started("")
+            driver.apps.started("")
         self._is_boot = False
         return self._runner
 

@@ -1,4 +1,4 @@
-"""Checks a user's program, packs it, and sends it to the nodes by radio."""
+"""Checks a user's app, packs it, and sends it to the nodes by radio."""
 
 import ast
 import hashlib
@@ -6,12 +6,12 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.firmware.programs.program_files import FREE_IN_PIECE, PIECES_MAX, number_of
+from raftnow.firmware.apps.app_files import FREE_IN_PIECE, PIECES_MAX, number_of
+from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.programs import Push
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.source import check_program_size, compiled
+from raftnow.tools.boards.source import check_app_size, compiled
 
 PUSH_S = 120
 SOURCE_MAX = PIECES_MAX * FREE_IN_PIECE
@@ -33,7 +33,7 @@ class PackedApp(NamedTuple):
 
 
 def load(path: Path, is_source: bool = False) -> PackedApp:
-    """Load the program in a file, or in a folder of files, of which one has `main`. `is_source`:
+    """Load the app in a file, or in a folder of files, of which one has `main`. `is_source`:
     pack the source, for simulated nodes; it must compile for real ones all the same. Raises
     BoardError, with file and line, if boards could not run it."""
     files = sorted(path.glob("*.py")) if path.is_dir() else [path]
@@ -51,17 +51,17 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
     for file in files:
         _check_imports(file, trees[file.stem], modules)
     names = sorted(modules, key=lambda name: (name != first[0], name))
-    program = pack(first[0] + ".py", {name: modules[name] for name in names})
-    check_program_size(program.name, len(program.image))
+    app = pack(first[0] + ".py", {name: modules[name] for name in names})
+    check_app_size(app.name, len(app.image))
     if not is_source:
-        return program
+        return app
     sources = {file.stem: file.read_bytes() for file in files}
-    program = pack(program.name, {name: sources[name] for name in names})
-    size = len(program.image)
+    app = pack(app.name, {name: sources[name] for name in names})
+    size = len(app.image)
     if size > SOURCE_MAX:
         text = "%s: it has %.1f KB, and simulated nodes accept %d KB: leave something out"
-        raise BoardError(text % (program.name, size / 1024, SOURCE_MAX // 1024))
-    return program
+        raise BoardError(text % (app.name, size / 1024, SOURCE_MAX // 1024))
+    return app
 
 
 def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
@@ -73,12 +73,12 @@ def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
     return PackedApp(name, image, number_of(hashlib.sha256(image).digest()))
 
 
-def push(link: Link, program: PackedApp, nodes: list[int]) -> list[int]:
+def push(link: Link, app: PackedApp, nodes: list[int]) -> list[int]:
     """Send it to these `nodes`, which do not run it yet, and return those that have it now. Raises
     BoardError if most do not get it."""
-    pushed = Push(link.client, program.number, program.image, nodes)
+    pushed = Push(link.client, app.number, app.image, nodes)
     if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
-        text = "the nodes did not get the whole program in %d s; nothing has changed: try again"
+        text = "the nodes did not get the whole app in %d s; nothing has changed: try again"
         raise BoardError(text % PUSH_S)
     if pushed.problem:
         raise BoardError("nothing has changed: " + pushed.problem)

@@ -1,14 +1,14 @@
-"""Which program this node runs, and which patch to the firmware.
+"""Which app this node runs, and which patch to the firmware.
 
 All nodes share the numbers of both (raft.sessions). The leader changes a number, and when that is
-committed, all nodes change their program. A node that was off does so when it has caught up and
-has all pieces (firmware.programs.deploy). The runner of programs reads `runs`, and reports:
+committed, all nodes change their app. A node that was off does so when it has caught up and
+has all pieces (firmware.apps.deploy). The runner of apps reads `runs`, and reports:
 
     started -> (failed -> started)... -> works: it ran well for a minute, and stays
                                       -> give_up: if most nodes report this, all return to the
-                                         program before
+                                         app before
 
-A patch (firmware.programs.patches) arrives in the same way. A node uses it after its next restart.
+A patch (firmware.apps.patches) arrives in the same way. A node uses it after its next restart.
 A PC orders that for one node after another.
 """
 
@@ -22,7 +22,7 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import const
 from raftnow.raft.wire import FREE_IN_STATUS
 
-# Numbers of four programs: the one that runs here, the one that the cluster runs, the one before,
+# Numbers of four apps: the one that runs here, the one that the cluster runs, the one before,
 # the one that arrives. Then seconds since the change; free KB if they are too few, else 0; how many
 # bytes of bits for missing pieces follow.
 HEAD = "<IIIIIHB"
@@ -34,11 +34,11 @@ _TRIAL_MS = const(30_000)  # a PC waits longer than this for a node to come back
 
 
 class AppManager:
-    """Program and patch of one node. `replica`: a firmware.replica.Replica; `status`: a
+    """App and patch of one node. `replica`: a firmware.replica.Replica; `status`: a
     firmware.status.Status; `files`: a firmware.storage.files.Files; `numbers`: a
     firmware.storage.nvs.Numbers; `restart(why)`: reset the chip.
 
-    `runs`: number of the program that this node has to run, 0 if the cluster has given it none.
+    `runs`: number of the app that this node has to run, 0 if the cluster has given it none.
     """
 
     def __init__(self, replica, status, files, numbers, restart):
@@ -48,17 +48,17 @@ class AppManager:
         self._numbers = numbers
         self._restart = restart
         self._deployment = None  # made when it is first needed
-        self.runs = numbers.get(nvs.PROGRAM)
+        self.runs = numbers.get(nvs.APP)
         if self.runs:
-            from raftnow.firmware.programs import program_files
+            from raftnow.firmware.apps import app_files
 
-            if not program_files.is_whole(files, self.runs):
+            if not app_files.is_whole(files, self.runs):
                 self.runs = 0
         self._since_ms = replica.now_ms()
         self._module = ""  # name of the module that runs, empty if none does
         self._error = b""  # what went wrong with it
-        self.rollback_error = b""  # what went wrong with the newer program that was given up
-        self._reports_left = 0  # how often to report to the leader that the program fails here
+        self.rollback_error = b""  # what went wrong with the newer app that was given up
+        self._reports_left = 0  # how often to report to the leader that the app fails here
         self._report_ms = 0
         self._fails_on = []  # leader: nodes that report a failure
         patch = numbers.get(nvs.PATCH)
@@ -71,13 +71,13 @@ class AppManager:
         """Do what is due; return when there is more to do."""
         raft = self._replica.raft
         shared = raft.sessions.shared
-        program, before, patch = shared[APP], shared[PREVIOUS_APP], shared[PATCH]
+        app, before, patch = shared[APP], shared[PREVIOUS_APP], shared[PATCH]
         missing = 0
         if raft.is_current():
-            if program != self.runs:
-                missing = program
-                if self.deployment().holds(program):
-                    self._change(program, before, now_ms)
+            if app != self.runs:
+                missing = app
+                if self.deployment().holds(app):
+                    self._change(app, before, now_ms)
             elif patch != self._patch:
                 missing = patch
                 if self.deployment().holds(patch):
@@ -99,9 +99,9 @@ class AppManager:
         return min(due_ms, self._deployment.tick(missing, now_ms))
 
     def deployment(self):
-        """The firmware.programs.deploy.Deployment of this node."""
+        """The firmware.apps.deploy.Deployment of this node."""
         if self._deployment is None:
-            from raftnow.firmware.programs.deploy import Deployment
+            from raftnow.firmware.apps.deploy import Deployment
 
             self._deployment = Deployment(
                 self._replica.raft, self.files, lambda: self.runs, self._on_push
@@ -111,12 +111,12 @@ class AppManager:
     def _on_push(self) -> None:
         self.rollback_error = b""
 
-    def _change(self, program, before, now_ms):
-        self._numbers.set(nvs.PROGRAM, program)
-        # `program` and `before` are the same only after the leader has given up a newer program.
-        self.rollback_error = self._error if program == before else b""
+    def _change(self, app, before, now_ms):
+        self._numbers.set(nvs.APP, app)
+        # `app` and `before` are the same only after the leader has given up a newer app.
+        self.rollback_error = self._error if app == before else b""
         self._error = b""
-        self.runs = program
+        self.runs = app
         self._since_ms = now_ms
         self._reports_left = 0
         self._fails_on.clear()
@@ -126,31 +126,31 @@ class AppManager:
         """True if the cluster runs another app than this node, which is still fetching it."""
         return self._replica.raft.sessions.shared[APP] != self.runs
 
-    # What the runner of programs reports.
+    # What the runner of apps reports.
 
     def started(self, module):
-        """`module` runs from now on, without errors so far. Empty: no program runs."""
+        """`module` runs from now on, without errors so far. Empty: no app runs."""
         self._module = module
         if self._error:
             self.failed("")
 
     def failed(self, text):
-        """The program has failed with the error `text`. Tells everybody now, and each PC that asks
+        """The app has failed with the error `text`. Tells everybody now, and each PC that asks
         later. Cuts `text` to fit into a frame. Empty: the error is over."""
         self._error = text.replace("\n", " ").encode()[:FREE_IN_STATUS]
         now_ms = self._replica.now_ms()
-        self._status.announce(admin.PROGRAM, self.status(now_ms), now_ms)
+        self._status.announce(admin.APP_STATUS, self.status(now_ms), now_ms)
 
     def status(self, now_ms):
-        """The answer to a POLL for PROGRAM: HEAD, the bits of missing pieces, the name of the
+        """The answer to a POLL for APP_STATUS: HEAD, the bits of missing pieces, the name of the
         module that runs, a newline, and its error. If a newer app was rolled back, another newline
         and the error of that app follow. Both errors are cut to fit into one frame."""
         deployment = self._deployment
         coming, missing, free_kb = (0, b"", 0) if deployment is None else deployment.progress()
         shared = self._replica.raft.sessions.shared
-        program, before = shared[APP], shared[PREVIOUS_APP]
+        app, before = shared[APP], shared[PREVIOUS_APP]
         since_s = (now_ms - self._since_ms) // 1000
-        head = pack(HEAD, self.runs, program, before, coming, since_s, free_kb, len(missing))
+        head = pack(HEAD, self.runs, app, before, coming, since_s, free_kb, len(missing))
         head += missing + self._module.encode() + b"\n"
         text = self._error
         if self.rollback_error:
@@ -161,14 +161,14 @@ class AppManager:
         return (head + text)[:FREE_IN_STATUS]
 
     def works(self):
-        """The program has run well for a minute: do not return to the one before any more."""
+        """The app has run well for a minute: do not return to the one before any more."""
         self.started(self._module)
-        self._numbers.set(nvs.GOOD_PROGRAM, self.runs)
+        self._numbers.set(nvs.GOOD_APP, self.runs)
 
     def give_up(self):
-        """The program does not work on this node. If most nodes report that, all return to the
+        """The app does not work on this node. If most nodes report that, all return to the
         one before."""
-        if self.runs and self._numbers.get(nvs.GOOD_PROGRAM) != self.runs:
+        if self.runs and self._numbers.get(nvs.GOOD_APP) != self.runs:
             self._reports_left = _REPORTS
             self._report_ms = 0
             self._replica.wake()  # so that `tick` reports it at once
@@ -189,7 +189,7 @@ class AppManager:
     # The leader's part.
 
     def order(self, order, number):
-        """Leader: make all nodes run program `number`, or use that patch. Raises Busy, also if
+        """Leader: make all nodes run app `number`, or use that patch. Raises Busy, also if
         this node does not have it: then perhaps no node has it any more."""
         if not self.deployment().holds(number):
             raise Busy()
@@ -201,17 +201,17 @@ class AppManager:
             raft.share(with_field(shared, PATCH, number))
 
     def note_failure(self, who, number):
-        """Leader: program `number` does not work on the node with identity `who`."""
+        """Leader: app `number` does not work on the node with identity `who`."""
         raft = self._replica.raft
         shared = raft.sessions.shared
-        program, before = shared[APP], shared[PREVIOUS_APP]
-        if not number == program == self.runs or number == before:
+        app, before = shared[APP], shared[PREVIOUS_APP]
+        if not number == app == self.runs or number == before:
             return
         nodes = raft.configuration.voters + raft.configuration.learners
         self._fails_on = [one for one in nodes if one == who or one in self._fails_on]
         if 2 * len(self._fails_on) > len(nodes):
             try:
-                # Both numbers are the same from now on, so this program is not given up in turn.
+                # Both numbers are the same from now on, so this app is not given up in turn.
                 raft.share(with_field(shared, APP, before))
             except Busy:
                 pass  # the nodes repeat their reports
@@ -220,7 +220,7 @@ class AppManager:
 
     def restart(self, number):
         """Restart this node with patch `number`, unless it runs with that already."""
-        from raftnow.firmware.programs import patches
+        from raftnow.firmware.apps import patches
 
         if patches.installed != number:
             self._restart_with = number

@@ -1,4 +1,4 @@
-"""Programs on a board's flash that came by radio. Each is one file, named by its number.
+"""Apps on a board's flash that came by radio. Each is one file, named by its number.
 
 The number is a part of the SHA-256 of what `raftnow app push` sends, which is all modules together:
 
@@ -7,7 +7,7 @@ The number is a part of the SHA-256 of what `raftnow app push` sends, which is a
 Simulated nodes get the source files instead. The file has the pieces in the order in which they
 arrived by radio, so that none has to wait in memory, and none is written twice:
 
-    pieces, FREE_IN_PIECE bytes each | position of each piece, u8 each | size of the program u16
+    pieces, FREE_IN_PIECE bytes each | position of each piece, u8 each | size of the app u16
 
 `files` is a firmware.storage.files.Files, or a simulated one.
 """
@@ -25,7 +25,7 @@ FREE_IN_PIECE = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[PIECE]
 PIECES_MAX = const(254)
 DAMAGES = OSError, ValueError, IndexError  # the exceptions that reading a damaged file raises
 _FILES = "program."  # the number follows
-_NEW = _FILES + "new"  # a program that is not complete, or not checked yet
+_NEW = _FILES + "new"  # an app that is not complete, or not checked yet
 _FOLDER = "/program"
 _MISSING = const(0xFF)
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
@@ -33,28 +33,28 @@ _IS_FILE = const(0x8000)
 
 
 def number_of(digest):
-    """The number of the program whose SHA-256 is `digest`; never 0."""
+    """The number of the app whose SHA-256 is `digest`; never 0."""
     return int.from_bytes(digest[:4], "little") % (COUNTER_LIMIT - 1) + 1
 
 
 def pieces_of(total):
-    """How many pieces a program of `total` bytes has."""
+    """How many pieces an app of `total` bytes has."""
     return (total + FREE_IN_PIECE - 1) // FREE_IN_PIECE
 
 
 def numbers(files):
-    """The numbers of all programs on the flash."""
+    """The numbers of all apps on the flash."""
     names = [name[len(_FILES) :] for name in files.names() if name.startswith(_FILES)]
     return [int(name) for name in names if name.isdigit()]
 
 
 def remove(files, number):
-    """Delete program `number`."""
+    """Delete app `number`."""
     files.remove(_FILES + str(number))
 
 
 def is_whole(files, number):
-    """True if program `number` is there and undamaged. Deletes a damaged one. Takes some 100 ms."""
+    """True if app `number` is there and undamaged. Deletes a damaged one. Takes some 100 ms."""
     if number not in numbers(files):
         return False
     if True in _check(files, _FILES + str(number), number):
@@ -64,23 +64,23 @@ def is_whole(files, number):
 
 
 def _check(files, name, number):
-    """A generator that checks if file `name` is program `number`. Reads a piece with each `next`;
+    """A generator that checks if file `name` is app `number`. Reads a piece with each `next`;
     yields None until the result is known, then True or False."""
     try:
-        program = AppFile(files, name)
+        app = AppFile(files, name)
         digest = sha256()
-        for at in range(0, program.total, FREE_IN_PIECE):
-            digest.update(program.read(at))
+        for at in range(0, app.total, FREE_IN_PIECE):
+            digest.update(app.read(at))
             yield None
-        program.close()
+        app.close()
         yield number_of(digest.digest()) == number
     except DAMAGES:
         yield False
 
 
 class Download:
-    """Program `number`, of `total` bytes, while it arrives. Raises OSError if the flash is full or
-    the program too long; so does `take`."""
+    """App `number`, of `total` bytes, while it arrives. Raises OSError if the flash is full or
+    the app too long; so does `take`."""
 
     def __init__(self, files, number, total):
         if pieces_of(total) > PIECES_MAX:
@@ -111,7 +111,7 @@ class Download:
         return place < len(self._places) and self._places[place] == _MISSING
 
     def take(self, offset, data):
-        """Save the piece at `offset` if it is missing. Returns True if the program is complete now:
+        """Save the piece at `offset` if it is missing. Returns True if the app is complete now:
         then `check` it."""
         size = min(FREE_IN_PIECE, self._total - offset)
         if size <= 0 or len(data) != size or offset % FREE_IN_PIECE or not self.lacks(offset):
@@ -128,8 +128,8 @@ class Download:
         return True
 
     def check(self):
-        """A generator that checks the complete program, a piece with each `next`. Yields None until
-        the result is known; then True if the program can be used, False if it was deleted."""
+        """A generator that checks the complete app, a piece with each `next`. Yields None until
+        the result is known; then True if the app can be used, False if it was deleted."""
         for found in _check(self._files, _NEW, self._number):
             if found:
                 self._files.rename(_NEW, _FILES + str(self._number))
@@ -158,18 +158,18 @@ class Download:
         self._files.remove(_NEW)
         if self._uses_reserve:
             for _ in self._files.keep_reserve():
-                pass  # all blocks at once, before the running program can take the room
+                pass  # all blocks at once, before the running app can take the room
 
 
 class AppFile:
-    """A program on the flash, in file `name`. Raises OSError or ValueError if the file is missing
+    """An app on the flash, in file `name`. Raises OSError or ValueError if the file is missing
     or damaged."""
 
     def __init__(self, files, name):
         self._file = files.open(name, "rb")
         end = self._file.seek(0, 2) - 2
         if end < 0:
-            raise ValueError("the program is not complete")
+            raise ValueError("the app is not complete")
         self._file.seek(end)
         self.total = int.from_bytes(self._file.read(2), "little")
         self._file.seek(end - pieces_of(self.total))
@@ -186,12 +186,12 @@ class AppFile:
 
 
 def load(files, number):
-    """Open program `number`; returns an AppFile. Raises like that."""
+    """Open app `number`; returns an AppFile. Raises like that."""
     return AppFile(files, _FILES + str(number))
 
 
 def mount(files, number):
-    """Make the modules of program `number` importable. Returns their names, the one with `main`
+    """Make the modules of app `number` importable. Returns their names, the one with `main`
     first."""
     import vfs  # not on a PC
 
@@ -202,7 +202,7 @@ def mount(files, number):
 
 
 def unmount():
-    """Undo `mount`. Does nothing if no program is mounted."""
+    """Undo `mount`. Does nothing if no app is mounted."""
     import vfs
 
     if _FOLDER in sys.path:
@@ -214,12 +214,12 @@ def unmount():
 
 
 class AppFileSystem:
-    """A read-only file system with the modules of `program`, an AppFile. MicroPython calls the
+    """A read-only file system with the modules of `app`, an AppFile. MicroPython calls the
     methods. `names`: of the modules. Raises ValueError if the first line is damaged."""
 
-    def __init__(self, program):
-        self._program = program
-        head = self._program.read(0).split(b"\n")[0]
+    def __init__(self, app):
+        self._app = app
+        head = self._app.read(0).split(b"\n")[0]
         words = str(head, "utf8").split()
         if not words or len(words) % 2:
             raise ValueError("no names and sizes of modules")
@@ -235,7 +235,7 @@ class AppFileSystem:
         pass
 
     def umount(self):
-        self._program.close()
+        self._app.close()
 
     def stat(self, path):
         if path not in self._places:
@@ -243,14 +243,14 @@ class AppFileSystem:
         return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 
     def open(self, path, mode):
-        return _Module(self._program, *self._places[path])
+        return _Module(self._app, *self._places[path])
 
 
 class _Module(io.IOBase):
     """The open file of a module, for MicroPython's import."""
 
-    def __init__(self, program, at, end):
-        self._program = program
+    def __init__(self, app, at, end):
+        self._app = app
         self._at = at
         self._end = end
 
@@ -259,7 +259,7 @@ class _Module(io.IOBase):
         count = 0
         size = min(len(buffer), self._end - self._at)
         while count < size:
-            data = self._program.read(self._at)[: size - count]
+            data = self._app.read(self._at)[: size - count]
             buffer[count : count + len(data)] = data
             count += len(data)
             self._at += len(data)

@@ -1,18 +1,18 @@
-"""Sends a program to all nodes if its file is dropped on the window. No Qt."""
+"""Sends an app to all nodes if its file is dropped on the window. No Qt."""
 
 from collections.abc import Callable
 
-from raftnow.firmware.admin import ORDER_RUN, PROGRAM
+from raftnow.firmware.admin import APP_STATUS, ORDER_RUN
+from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.programs import Push
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import STALE
 
-RUNS_MS = 1000  # after this time, the nodes run the new program
+RUNS_MS = 1000  # after this time, the nodes run the new app
 
 
-class ProgramDrop:
-    """`load(path, is_source)` returns (name, image, number) of a program, or raises ValueError.
+class AppDrop:
+    """`load(path, is_source)` returns (name, image, number) of an app, or raises ValueError.
     Simulated nodes get the source. `say(text)` shows the progress. Call `tick` regularly."""
 
     def __init__(self, link: Link, load: Callable, say: Callable[[str], None]):
@@ -25,7 +25,7 @@ class ProgramDrop:
         self._look_ms = None  # when to ask the nodes what they run
 
     def take(self, path: str, model: Model) -> None:
-        """Send the program to the nodes that are heard. Raises ValueError if it cannot run."""
+        """Send the app to the nodes that are heard. Raises ValueError if it cannot run."""
         self._name, image, self._number = self._load(
             path, self._link.client.subscription.state is not None
         )
@@ -38,7 +38,8 @@ class ProgramDrop:
         if self._look_ms is not None and now_ms >= self._look_ms:
             self._look_ms = None
             for node in self._link.client.nodes:
-                self._link.client.read(node, now_ms, STALE, PROGRAM)  # the model hears the answer
+                # the model hears the answer
+                self._link.client.read(node, now_ms, STALE, APP_STATUS)
         leader = self._link.leader()
         if self._push is None or leader is None or not self._push.step(now_ms):
             return

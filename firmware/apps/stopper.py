@@ -1,8 +1,8 @@
-"""Stops a program that blocks the board for a second, or takes the memory that Wi-Fi needs.
+"""Stops an app that blocks the board for a second, or takes the memory that Wi-Fi needs.
 
-A timer checks the program, even while that sleeps or computes, and sends it a Ctrl-C. So the
-traceback shows where the program was. The Ctrl-C comes from a second console, which exists only for
-that moment. If the program catches it, it gets another one.
+A timer checks the app, even while that sleeps or computes, and sends it a Ctrl-C. So the
+traceback shows where the app was. The Ctrl-C comes from a second console, which exists only for
+that moment. If the app catches it, it gets another one.
 """
 
 import io
@@ -12,14 +12,14 @@ import time
 import esp32
 import machine
 
-from raftnow.firmware.programs.runner import BLOCKED, GREEDY, INTERRUPTS_MAX
+from raftnow.firmware.apps.runner import BLOCKED, GREEDY, INTERRUPTS_MAX
 from raftnow.raft.message import const
 
 _CHECK_MS = const(100)
-_BLOCKED_MS = const(800)  # and some time for the next check: the program is stopped within a second
-_LOADING_MS = const(5000)  # a long program takes seconds to compile
+_BLOCKED_MS = const(800)  # and some time for the next check: the app is stopped within a second
+_LOADING_MS = const(5000)  # a long app takes seconds to compile
 _ARRIVES_MS = const(400)  # a Ctrl-C, at the latest
-_WAITS_MAX = const(7)  # checks in a row in which the node does not let the program run
+_WAITS_MAX = const(7)  # checks in a row in which the node does not let the app run
 # Bytes. MicroPython's heap takes ESP-IDF's memory in large steps: after one, 40 KB are left, after
 # the next, 1.5 KB. Of the 40 KB, waiting frames may take 10, and a server in a Wi-Fi network 13.
 _WIFI_NEEDS = const(12_000)
@@ -64,7 +64,7 @@ def is_ctrl_c(error: BaseException) -> bool:
 
 
 class Stopper:
-    """Watches a program. `give_up(why)` is called if it cannot be stopped."""
+    """Watches an app. `give_up(why)` is called if it cannot be stopped."""
 
     def __init__(self, give_up):
         self._why = None  # BLOCKED or GREEDY from a violation until the end of that turn
@@ -74,21 +74,21 @@ class Stopper:
         self._waits = 0
         self._give_up = give_up
         self._began_ms = 0
-        self._due_ms = None  # when to interrupt the program, None while it does not run
+        self._due_ms = None  # when to interrupt the app, None while it does not run
         self._timer = _last_timer()
         self._timer.init(mode=machine.Timer.PERIODIC, period=_CHECK_MS, callback=self._check)
 
     def close(self):
-        """The program does not run any more."""
+        """The app does not run any more."""
         self._timer.deinit()
 
     @property
     def is_running(self):
-        """True while the program has the processor: between `begins` and `ends`."""
+        """True while the app has the processor: between `begins` and `ends`."""
         return self._due_ms is not None
 
     def begins(self, is_loading=False):
-        """The program gets the processor now. `is_loading`: it is imported, which may take
+        """The app gets the processor now. `is_loading`: it is imported, which may take
         longer."""
         self._began_ms = time.ticks_ms()
         allowed_ms = _LOADING_MS if is_loading else _BLOCKED_MS
@@ -158,7 +158,7 @@ def is_wifi_short():
 
 
 def _last_timer():
-    """The last timer: programs use the first ones. A chip has four or two."""
+    """The last timer: apps use the first ones. A chip has four or two."""
     try:
         return machine.Timer(3)
     except ValueError:

@@ -1,4 +1,4 @@
-"""What is wrong with a program is told on the PC, with file and line."""
+"""What is wrong with an app is told on the PC, with file and line."""
 
 import re
 
@@ -6,7 +6,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.tools.boards import BoardError, provision
-from raftnow.tools.boards.program import MODULES, load
+from raftnow.tools.boards.apps import MODULES, load
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli
 
@@ -32,7 +32,7 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
     ],
 )
 @pytest.mark.parametrize("is_source", [False, True])
-def test_a_program_that_boards_could_not_run_is_refused(tmp_path, source, why, is_source):
+def test_an_app_that_boards_could_not_run_is_refused(tmp_path, source, why, is_source):
     (tmp_path / "lamp.py").write_text(source)
     with pytest.raises(BoardError, match=re.escape(why) if "\\" not in why else why):
         load(tmp_path / "lamp.py", is_source)
@@ -53,7 +53,7 @@ def test_a_program_that_boards_could_not_run_is_refused(tmp_path, source, why, i
 )
 def test_a_mistake_is_explained_as_python_does_or_better(tmp_path, line, why):
     (tmp_path / "lamp.py").write_text("async def main(cluster):\n    %s\n    pass\n" % line)
-    for check in (load, provision.program):
+    for check in (load, provision.compiled_app):
         with pytest.raises(BoardError, match=re.escape("lamp.py, line 2: " + why)):
             check(tmp_path / "lamp.py")
 
@@ -103,14 +103,14 @@ def test_a_name_that_boards_could_not_import_is_refused(tmp_path, name):
         load(tmp_path / name)
 
 
-def test_a_folder_is_one_program_whose_files_know_each_other(tmp_path):
+def test_a_folder_is_one_app_whose_files_know_each_other(tmp_path):
     (tmp_path / "rooms.py").write_text("try:\n    import numpy\nexcept ImportError:\n    pass\n")
     (tmp_path / "house.py").write_text(
         "import rooms\nfrom raftnow.firmware.cluster import Cluster\n" + MAIN
     )
-    program = load(tmp_path)
-    assert program.name == "house.py" and program.image.startswith(b"house ")
-    assert program == load(tmp_path), "the same each time"
+    app = load(tmp_path)
+    assert app.name == "house.py" and app.image.startswith(b"house ")
+    assert app == load(tmp_path), "the same each time"
     (tmp_path / "other.py").write_text(MAIN)
     with pytest.raises(BoardError, match="more than one"):
         load(tmp_path)
