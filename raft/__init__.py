@@ -26,7 +26,7 @@ virtual boards, in the simulator and in the tests. `raft.core` says what a drive
 ...         node.tick(now_ms)
 ...         if now_ms == 500 and node.role == message.LEADER:
 ...             index = node.propose(database.set_command("lamp", 1))
-...         if node.to_save() is not None:
+...         if node.ready() is not None:
 ...             node.saved()  # a real driver first writes to its Storage
 ...         node.send(lambda outgoing: broadcast(node, outgoing))
 ...         node.apply(lambda index, entry, result: None)

@@ -147,7 +147,7 @@ class Reads:
                 read.index = read.noted_index
                 return
             if raft.now_ms >= raft.quiet_until_ms:
-                acks.want_confirmation(raft)  # else wait for the acks of heartbeats
+                acks.request_confirmation(raft)  # else wait for the acks of heartbeats
         if acks.is_confirmed(raft, read.after_seq):
             read.index = read.noted_index
 

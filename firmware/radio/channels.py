@@ -173,7 +173,11 @@ class Channels:
     def _can_leave(self, raft, now_ms):
         """True if this node may miss one heartbeat, and nobody waits for an ack or an answer.
         Under load, all that it misses would have to be sent again."""
-        if self._next or raft.heard.due_ms is not None or raft.commit_index < raft.log.last_index:
+        if (
+            self._next
+            or raft.ack_state.due_ms is not None
+            or raft.commit_index < raft.log.last_index
+        ):
             return False
         if self._proposals.is_at_work():
             return False

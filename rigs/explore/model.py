@@ -32,7 +32,7 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.names import TYPE_NAMES
-from raftnow.raft.replication import Follower
+from raftnow.raft.replication import Progress
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.safety import SafetyChecks, Seen
 
@@ -56,8 +56,8 @@ _WITH_ENTRIES = (APPEND, CATCH_UP)
 # The attributes of a core that a state contains. The others are the same in every state, or are
 # times, or follow from these. A test checks that none is missing.
 _OF_CORE = ("term", "vote", "role", "leader", "commit_index", "sent_index")
-_OF_FOLLOWER = ("match_index", "joins_at")
-_OF_HEARD = ("agreed_index", "leader", "leader_commit")
+_OF_PROGRESS = ("match_index", "joins_at")
+_OF_ACK_STATE = ("matched_index", "leader", "leader_commit")
 
 
 class Broken(Exception):
@@ -206,7 +206,7 @@ class Model:
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
         message.promise_ms = 0
-        message.asked = _ALL  # all send an ack; as any may get lost, that covers fewer acks, too
+        message.ack_mask = _ALL  # all send an ack; as any may get lost, that covers fewer acks, too
         message.entries = list(entries)
         if message.type == VOTE_REQUEST:
             core.heard_leader_ms = -_LONG
@@ -232,8 +232,8 @@ class Model:
         """Do the core's duties as firmware.driver does. Records when the power may be cut."""
         outbox = core.outbox
         for _ in range(_ROUNDS):
-            if core.heard.wait_ms or core.heard.due_ms is not None:
-                core.heard.wait_ms = 0  # it does not wait: the frame itself may arrive late
+            if core.ack_state.wait_ms or core.ack_state.due_ms is not None:
+                core.ack_state.wait_ms = 0  # it does not wait: the frame itself may arrive late
             core.tick(0)
             if core.unsaved:
                 self._cuts.append(("before the write", self._durable, list(self._sent)))
@@ -283,8 +283,8 @@ def _applied(index, entry, result):
 
 def pack(core):
     """The memory of a core between two steps, as a tuple."""
-    followers = tuple((who, _read(f, _OF_FOLLOWER)) for who, f in sorted(core.followers.items()))
-    evidence = _read(core.heard, _OF_HEARD), tuple(sorted(core.heard.acks.items()))
+    followers = tuple((who, _read(f, _OF_PROGRESS)) for who, f in sorted(core.followers.items()))
+    evidence = _read(core.ack_state, _OF_ACK_STATE), tuple(sorted(core.ack_state.acks.items()))
     entries = tuple(core.log._entries)
     return *_read(core, _OF_CORE), entries, tuple(core.granted), followers, evidence
 
@@ -313,12 +313,12 @@ def unpack(core, packed, durable):
     core.granted[:] = granted
     core.followers.clear()
     for who, values in followers:
-        follower = core.followers[who] = Follower(0)
-        _write(follower, _OF_FOLLOWER, values)
-    core.heard.forget()
-    _write(core.heard, _OF_HEARD, evidence)
-    core.heard.acks.update(acks)
-    core.turns.note_members(core)
+        follower = core.followers[who] = Progress(0)
+        _write(follower, _OF_PROGRESS, values)
+    core.ack_state.reset()
+    _write(core.ack_state, _OF_ACK_STATE, evidence)
+    core.ack_state.acks.update(acks)
+    core.ack_schedule.update_members(core)
     core.configuration_index = 1 if entries else 0
     core.append_seq = core.first_seq = 0
     core.now_ms = 0
@@ -326,8 +326,8 @@ def unpack(core, packed, durable):
     core.election_at_ms = core.heartbeat_at_ms = core.transfer_until_ms = _LONG
 
 
-_NOTHING_HEARD = ((0, NOBODY, 0), ())
-_BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, (), (), (), _NOTHING_HEARD)
+_NO_ACK_STATE = ((0, NOBODY, 0), ())
+_BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, (), (), (), _NO_ACK_STATE)
 _BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 
 

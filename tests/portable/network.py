@@ -3,7 +3,7 @@
 Runs on CPython and on MicroPython.
 """
 
-from raftnow.raft.acks import answer_if_due
+from raftnow.raft.acks import reply_if_due
 from raftnow.raft.auth import KeyRing
 from raftnow.raft.core import Raft
 from raftnow.raft.database import Database, delete_command, set_command
@@ -135,15 +135,15 @@ class Table:
 
     def answer(self, me):
         """What `me` owes, it says now."""
-        heard = self[me].heard
-        if heard.due_ms is not None or heard.wait_ms is not None:
-            heard.wait_ms = 0
-            answer_if_due(self[me])
+        ack_state = self[me].ack_state
+        if ack_state.due_ms is not None or ack_state.wait_ms is not None:
+            ack_state.wait_ms = 0
+            reply_if_due(self[me])
 
     def flush(self, me):
         """The driver's duties for one member, in their order."""
         member = self.members[me]
-        if member.raft.heard.vote or not self.in_turn:
+        if member.raft.ack_state.vote or not self.in_turn:
             self.answer(me)
         applied_index = None
         while applied_index != member.raft.applied_index:
@@ -153,7 +153,7 @@ class Table:
     def _work(self, me, member):
         member.proposals.tick()
         member.reads.tick()
-        if member.raft.to_save() is not None:
+        if member.raft.ready() is not None:
             member.save()
         member.raft.send(lambda m: self._put(me, m))
 
@@ -170,7 +170,7 @@ class Table:
         if message.type == APPEND:
             self[src].append_left(self.members[src].codec.seq + 1)
             if not self.in_turn:
-                message.asked = (1 << len(self[src].configuration.members)) - 1
+                message.ack_mask = (1 << len(self[src].configuration.members)) - 1
         elif message.type == OUTCOME:
             self.told.append((message.request, message.code, message.index))
         frame = bytes(buf[: self.members[src].codec.encode(message, buf)])

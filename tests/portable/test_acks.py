@@ -24,7 +24,7 @@ ENTRY = (1, COMMAND, set_command(0, 7))
 
 def append(entries, prev_index=0, prev_term=0, term=1, **fields):
     """What node 1 says as the leader of `term`."""
-    said = {"durable_index": 0, "asked": 0, "seq": 1} | fields
+    said = {"durable_index": 0, "ack_mask": 0, "seq": 1} | fields
     said["count"] = said["seq"]
     said |= {"prev_index": prev_index, "prev_term": prev_term, "entries": list(entries)}
     return told(APPEND, 1, term, **said)
@@ -34,10 +34,10 @@ def ack(src, index, term=1, flags=SUCCESS, dst=1, heard_seq=0):
     return told(ACK, src, term, dst=dst, flags=flags, index=index, heard_seq=heard_seq)
 
 
-def follower(nodes=5, entries=1, durable_index=1, asked=0):
+def follower(nodes=5, entries=1, durable_index=1, ack_mask=0):
     """Node 5 of five, with at least one entry of leader 1, term 1, on its flash."""
     table = Table(nodes, in_turn=True)
-    hear(table, append([ENTRY] * entries, durable_index=durable_index, asked=asked))
+    hear(table, append([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask))
     return table, table[5]
 
 
@@ -63,7 +63,10 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
     for incarnation in range(2, 100):
         raft.configuration = Configuration(members).changed(2, incarnation, LEARNER, 2)
         hear(table, told(ACK, 2, 1, incarnation=incarnation, dst=1, flags=SUCCESS, index=1))
-        assert incarnation << 8 | 2 in raft.heard.acks and len(raft.heard.acks) <= MEMBERS_MAX + 1
+        assert (
+            incarnation << 8 | 2 in raft.ack_state.acks
+            and len(raft.ack_state.acks) <= MEMBERS_MAX + 1
+        )
 
 
 # What is committed.
@@ -126,7 +129,7 @@ def test_what_was_overheard_ends_with_its_term():
     raft = table[5]
     hear(table, append([ENTRY], durable_index=1))
     for acker in (2, 3, 4):
-        raft.heard.acks[name(acker)] = 2  # of an entry that never came here
+        raft.ack_state.acks[name(acker)] = 2  # of an entry that never came here
     raft.become_follower(2, NOBODY)
     hear(table, append([(2, COMMAND, b"x")], 1, 1, term=2))
     assert raft.log.last_index == 2 and raft.commit_index == 0
@@ -147,7 +150,7 @@ def test_an_entry_of_an_older_term_is_not_counted():
     hear(table, append([], 1, 1, 2, durable_index=1, seq=9))
     for acker in (2, 3, 4):
         hear(table, ack(acker, 1, term=2))
-    assert raft.heard.agreed_index == 1 and raft.commit_index == 0
+    assert raft.ack_state.matched_index == 1 and raft.commit_index == 0
     hear(table, append([(2, COMMAND, set_command(0, 1))], 1, 1, 2, durable_index=2, seq=10))
     hear(table, ack(2, 2, term=2))
     assert raft.commit_index == 2
@@ -168,13 +171,13 @@ def test_not_beyond_what_this_leader_has_shown_to_be_equal():
 
 def test_what_is_replaced_was_not_equal():
     table, raft = follower(entries=3, durable_index=0)
-    assert raft.heard.agreed_index == 3
+    assert raft.ack_state.matched_index == 3
     raft.leader = NOBODY
     raft.heard_leader_ms = -LONG_MS
     raft.log._entries[1] = raft.log._entries[2] = (0, COMMAND, b"older")
     lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
     hear(table, told(CATCH_UP, 2, 1, dst=5, **lent))
-    assert raft.log.last_index == 2 and raft.heard.agreed_index == 1
+    assert raft.log.last_index == 2 and raft.ack_state.matched_index == 1
 
 
 def test_by_the_configuration_in_the_equal_part_only():
@@ -198,7 +201,7 @@ def test_who_is_asked_first_answers_at_once_and_the_next_a_slot_later():
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
         for me, turn in turns.items():
             table = Table(5, in_turn=True)
-            hear(table, append([ENTRY], durable_index=1, asked=0b10010, seq=seq), me)
+            hear(table, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), me)
             for _ in range(turn):
                 assert sent(table) == []
                 pass_ms(table, SLOT_MS, me)
@@ -210,7 +213,7 @@ def test_who_is_asked_first_answers_at_once_and_the_next_a_slot_later():
 def test_voters_answer_before_learners():
     """The commit waits for them."""
     table = learner()
-    hear(table, append([ENTRY], durable_index=1, asked=0b10110, seq=4))
+    hear(table, append([ENTRY], durable_index=1, ack_mask=0b10110, seq=4))
     pass_ms(table, SLOT_MS)
     assert sent(table) == []
     pass_ms(table, SLOT_MS)
@@ -218,7 +221,7 @@ def test_voters_answer_before_learners():
 
 
 def test_who_was_not_asked_speaks_when_too_few_are_heard():
-    table, raft = follower(asked=0b00110)
+    table, raft = follower(ack_mask=0b00110)
     hear(table, ack(2, 1))
     pass_ms(table, 5 * SLOT_MS)
     assert sent(table) == [], "the others may speak still"
@@ -230,7 +233,7 @@ def test_who_was_not_asked_speaks_when_too_few_are_heard():
 
 def test_a_gap_report_is_always_sent():
     table = Table(5, in_turn=True)
-    hear(table, append([], 4, 1, durable_index=4, asked=0b00110))
+    hear(table, append([], 4, 1, durable_index=4, ack_mask=0b00110))
     pass_ms(table, 10 * SLOT_MS)
     answer = sent(table)[0]
     assert not answer.flags & SUCCESS and answer.index == 0
@@ -270,7 +273,7 @@ def test_entries_ask_as_many_as_make_a_majority_in_turn():
     for value in range(4):
         table[1].propose(set_command(0, value))
         table.tick(0, [1])
-        bits.append(sent_to(table, 2)[0].asked)
+        bits.append(sent_to(table, 2)[0].ack_mask)
         table.settle()
         table.tick(0)
         table.tick(SLOT_MS)
@@ -287,7 +290,9 @@ def test_a_new_leader_s_first_entries_ask_all_and_do_not_wait():
     asked = []
     for value in (1, 2):
         table.tick(0, [2])
-        asked += [f.asked for f in [table.read(frame) for _, _, frame in table.frames] if f.entries]
+        asked += [
+            f.ack_mask for f in [table.read(frame) for _, _, frame in table.frames] if f.entries
+        ]
         table.frames.clear()
         table[2].propose(set_command(0, value))
     assert asked == [0b11101] * 8, "two frames, each to four nodes"
@@ -300,7 +305,7 @@ def test_an_idle_heartbeat_asks_few_and_everybody_in_four():
         table = led(nodes)
         asked = []
         for _ in range(8):
-            asked += [message.asked for message in beat(table)]
+            asked += [message.ack_mask for message in beat(table)]
         counts = [bin(bits).count("1") for bits in asked]
         assert len(asked) == 8 and max(counts) <= most and sum(counts) == 2 * (nodes - 1), counts
         union = 0
@@ -333,7 +338,7 @@ def test_only_an_answer_to_the_same_frame_is_passed_on():
         ({"index": 0}, 1, 0),
         ({}, 9, 0),
     ):
-        table, raft = follower(asked=0b10010)
+        table, raft = follower(ack_mask=0b10010)
         raft.configuration_index = configuration_index
         hear(table, ack(2, **(promise | other)))
         pass_ms(table, SLOT_MS)
@@ -343,9 +348,9 @@ def test_only_an_answer_to_the_same_frame_is_passed_on():
 def test_who_has_answered_does_not_hold_what_comes_later():
     """An older AppendEntries is late, and brings more than the newest one, a heartbeat, had shown:
     node 2 has acknowledged only that."""
-    table, raft = follower(asked=0b10010)
+    table, raft = follower(ack_mask=0b10010)
     pass_ms(table, SLOT_MS)
-    hear(table, append([], 1, 1, seq=6, asked=0b10010))
+    hear(table, append([], 1, 1, seq=6, ack_mask=0b10010))
     hear(table, ack(2, 1, flags=SUCCESS | PROMISED, heard_seq=6))
     hear(table, append([ENTRY], 1, 1, seq=5))
     pass_ms(table, SLOT_MS)
@@ -383,7 +388,7 @@ def test_several_that_lack_the_same_get_it_with_one_frame():
     table.cut = set()
     table.flush(1)
     frame = sent_to(table, 4)[0]
-    assert (frame.dst, frame.prev_index, frame.asked) == (EVERYONE, 1, 0b01000)
+    assert (frame.dst, frame.prev_index, frame.ack_mask) == (EVERYONE, 1, 0b01000)
     for _ in range(2):
         beat(table)
     for me in (4, 5):
@@ -416,7 +421,7 @@ def lacks(table, who, index, heard_seq=None):
     leader.step(gap, table.now_ms)
     table.flush(1)
     return [
-        (m.dst, m.prev_index + 1, m.prev_index + len(m.entries), m.asked > 0)
+        (m.dst, m.prev_index + 1, m.prev_index + len(m.entries), m.ack_mask > 0)
         for m in sent(table, APPEND)
         if m.entries
     ]
@@ -465,7 +470,7 @@ def test_a_leader_that_is_deposed_does_not_say_that_it_has_written():
         leader.step(gap, table.now_ms)
         if deposed:
             beat_of_3 = told(APPEND, 3, leader.term + 1, seq=1, entries=[(2, NOOP, b"")])
-            beat_of_3.prev_index, beat_of_3.prev_term, beat_of_3.asked = 1, 1, 0
+            beat_of_3.prev_index, beat_of_3.prev_term, beat_of_3.ack_mask = 1, 1, 0
             leader.step(beat_of_3, table.now_ms)
         table.flush(1)
         said = [message.durable_index for message in sent(table, APPEND)]

@@ -295,7 +295,7 @@ def waits_ms(gaps_ms):
     table = Table(3)
     raft = table[2]
     raft.heard_leader_ms = table.now_ms
-    raft.heard.leader = name(1)
+    raft.ack_state.leader = name(1)
     for silence_ms in gaps_ms:
         table.now_ms += silence_ms
         raft.now_ms = table.now_ms

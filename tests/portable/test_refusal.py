@@ -93,7 +93,7 @@ def full(**settings):
         entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
         message = told(APPEND, 3, 2, prev_index=index, prev_term=2 if index else 0, entries=[entry])
         message.commit_index = 0
-        message.asked = 0b010
+        message.ack_mask = 0b010
         assert raft.step(message, table.now_ms)
         answers.clear()
         raft.outbox.drain(lambda m: answers.append((m.type, m.flags & SUCCESS, m.index)), True)

@@ -137,7 +137,7 @@ def test_an_ack_names_the_end_of_its_own_frame():
     assert follower.log.last_index == 3
     assert table[1].followers[name(2)].match_index == table[1].log.last_index == 1
     answers = []
-    on_append(follower, told(APPEND, 1, 1, asked=2, prev_index=1, prev_term=1, commit_index=1))
+    on_append(follower, told(APPEND, 1, 1, ack_mask=2, prev_index=1, prev_term=1, commit_index=1))
     follower.outbox.drain(lambda m: answers.append((m.flags, m.index)), True)
     assert answers == [(SUCCESS | PROMISED, 1)]
 

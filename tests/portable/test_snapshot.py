@@ -146,7 +146,9 @@ def test_a_frame_across_the_snapshot_s_edge_deletes_nothing():
         table.write(1, set_command(0, i))
     follower = table[2]
     base, last = follower.log.base_index, follower.log.last_index
-    message = told(APPEND, 1, 1, prev_index=base - 3, prev_term=1, commit_index=last, asked=0b010)
+    message = told(
+        APPEND, 1, 1, prev_index=base - 3, prev_term=1, commit_index=last, ack_mask=0b010
+    )
     message.entries = [(1, COMMAND, set_command(0, 0))] * 2
     on_append(follower, message)
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
@@ -184,7 +186,7 @@ def test_chunks_out_of_order_only_name_what_is_wanted():
         raft.step(chunk(snapshot, offset, data), table.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 2)]
     raft.step(chunk(snapshot, 2 * size, snapshot.image[2 * size :]), table.now_ms)
-    assert raft.to_save().snapshot is raft.snapshot
+    assert raft.ready().snapshot is raft.snapshot
     assert raft.commit_index == raft.applied_index == 50
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, len(snapshot.image))]
 
