@@ -13,7 +13,7 @@ COUNTS = const(2)  # firmware.health.counts
 NEIGHBOURS = const(3)  # firmware.radio.neighbours
 WEAR = const(4)  # firmware.health.counts
 APP_STATUS = const(5)  # firmware.apps.current
-HOME = const(6)  # firmware.gateway.gateway
+GATEWAY_STATUS = const(6)  # firmware.gateway.gateway
 PIECES = const(7)  # the PIECE of app `request` that begins at `offset`
 FIRMWARE = const(8)  # which sources it was made from (firmware.apps.patches)
 
@@ -26,7 +26,7 @@ ORDER_MOVE = const(5)
 ORDER_RUN = const(6)
 ORDER_FAILS = const(7)
 ORDER_PATCH = const(8)
-ORDER_SERVES = const(9)
+ORDER_GATEWAY_REPORT = const(9)
 ORDER_RESTART = const(10)  # this one goes to any node
 
 # Why an ORDER or a FAULT was rejected. These share one range with the results in raft.message.

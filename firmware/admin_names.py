@@ -12,7 +12,7 @@ ORDER_TEXTS = {
     admin.ORDER_RUN: "have all nodes run that app",
     admin.ORDER_FAILS: "take back an app that fails on most nodes",
     admin.ORDER_PATCH: "have all nodes take that patch",
-    admin.ORDER_SERVES: "note that the sender can be the MQTT gateway",
+    admin.ORDER_GATEWAY_REPORT: "note that the sender can be the MQTT gateway",
     admin.ORDER_RESTART: "restart with that patch",
 }
 
@@ -26,7 +26,7 @@ ORDER_ARGUMENTS = {
     admin.ORDER_RUN: "app number",
     admin.ORDER_FAILS: "app number",
     admin.ORDER_PATCH: "patch number",
-    admin.ORDER_SERVES: "the sender's gateway state",
+    admin.ORDER_GATEWAY_REPORT: "the sender's gateway state",
     admin.ORDER_RESTART: "patch number",
 }
 
@@ -37,7 +37,7 @@ PART_TEXTS = {
     admin.NEIGHBOURS: "link quality to each neighbour",
     admin.WEAR: "flash wear",
     admin.APP_STATUS: "app status",
-    admin.HOME: "MQTT gateway status",
+    admin.GATEWAY_STATUS: "MQTT gateway status",
     admin.PIECES: "one chunk of an app or patch",
     admin.FIRMWARE: "patch number and source hashes",
 }

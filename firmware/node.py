@@ -13,7 +13,7 @@ from raftnow.raft.message import NOBODY, const
 
 _WAIT_MAX_MS = const(10)  # then other tasks, such as the app's, get their turn
 _AWAKE_MS = const(3)  # if there is more to do so soon, a longer sleep would miss it
-# Bytes, on nodes that may serve the home's broker. More garbage splits the free memory into short
+# Bytes, on nodes that may serve the MQTT broker. More garbage splits the free memory into short
 # pieces. For a long object, the heap then takes memory that Wi-Fi needs.
 _GARBAGE_MAX = const(16_000)
 

@@ -11,7 +11,7 @@ _CHANGES = {
     admin.ORDER_PROMOTE: codes.VOTER,
     admin.ORDER_DEMOTE: codes.LEARNER,
 }
-_ORDERS = range(admin.ORDER_REMOVE, admin.ORDER_SERVES + 1)  # to the leader
+_ORDERS = range(admin.ORDER_REMOVE, admin.ORDER_GATEWAY_REPORT + 1)  # to the leader
 
 
 class Requests:
@@ -90,7 +90,7 @@ class Requests:
                     self._apps.order(message.order, message.member)
                 elif message.order == admin.ORDER_FAILS:
                     self._apps.note_failure(message.sender, message.member)
-                elif message.order == admin.ORDER_SERVES:
+                elif message.order == admin.ORDER_GATEWAY_REPORT:
                     if self._gateway is not None:
                         self._gateway.hear(message.src, message.member)
                 elif self._channels is None:
@@ -137,7 +137,7 @@ class Requests:
             image = self._neighbours.encode()
         elif part == admin.APP_STATUS:
             image = self._apps.status(now_ms)
-        elif part == admin.HOME:
+        elif part == admin.GATEWAY_STATUS:
             image = b"" if self._gateway is None else self._gateway.told()
         elif part == admin.FIRMWARE:
             from raftnow.firmware.apps import patches

@@ -78,10 +78,10 @@ def member(config):
             radio, clock_ms, random_below, time.sleep_ms, supervisor.restart, pause_max_ms
         )
     router = None
-    if config.home is not None:
+    if config.gateway is not None:
         from raftnow.firmware.gateway.wifi import Router
 
-        router = Router(radio, config.home.wifi, config.home.wifi_password)
+        router = Router(radio, config.gateway.wifi, config.gateway.wifi_password)
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
     watchdog.feed()
     driver = Driver(

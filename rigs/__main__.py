@@ -198,7 +198,9 @@ def mqtt(
     from rigs.virtual import mqtt as mqtt_rig
 
     report(
-        mqtt_rig.trouble(minutes, seed, progress) if minutes else mqtt_rig.serve(deaths, progress)
+        mqtt_rig.run_outages(minutes, seed, progress)
+        if minutes
+        else mqtt_rig.run_power_cuts(deaths, progress)
     )
 
 

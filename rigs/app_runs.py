@@ -18,7 +18,7 @@ from raftnow.raft.message import FORWARD, LEADER, ORDER
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.boards.apps import pack
-from raftnow.tools.demo.gateway import home
+from raftnow.tools.demo.gateway import gateway_settings
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim import campaign, endurance
 from raftnow.tools.sim.faults import LIVENESS_MS, Faults, demand, settle
@@ -114,7 +114,7 @@ class _Broker(Broker):
         if kind == _PINGREQ and self._world.outage == "no_ping_answers":
             stream.sent_ms = self.clock()
             return
-        if kind == _SUBSCRIBE and stream is self.served_by:
+        if kind == _SUBSCRIBE and stream is self.connection:
             self._subscriptions += 1
             # The first resync of a connection does not wait for the timer.
             self._world.note("broker_resync", self._subscriptions > 2)
@@ -139,7 +139,7 @@ class _Node(LiveNode):
         self._gateway: gateway.Gateway = self.running.gateway
         _after(self._gateway, "_does_well", self._on_verdict)
         _after(self._gateway, "_say", self._on_report)
-        _after(self._gateway, "_serve", self._on_attempt)
+        _after(self._gateway, "_run", self._on_attempt)
 
     def hear(self, frame: bytes, rssi: int) -> None:
         if self._router.listens() and frame[1:2] != _LOST_TYPES.get(self.world.outage):
@@ -164,7 +164,7 @@ class _Node(LiveNode):
             return
         if leader._said is None:
             note("gateway_unreported")
-        elif leader._said & 0xFF == gateway.SERVES:
+        elif leader._said & 0xFF == gateway.ACTIVE:
             note("gateway_mute" if leader._there_ms == now_ms else "gateway_silent")
         elif leader._said & 0xFF == gateway.NO_BROKER:
             note("gateway_without_broker", now_ms - leader._told_ms < gateway._SILENT_MS)
@@ -212,7 +212,7 @@ class FuzzedWorld(AppWorld):
         self._draws = Random("%d/apps" % seed)
         self._said: dict[int, str] = {}  # node id -> the last line on its console
         self._changes = 0
-        options["settings"] = {"home": home("10.0.0.5", 1883)}
+        options["settings"] = {"gateway": gateway_settings("10.0.0.5", 1883)}
         super().__init__(self._on_console, seed, **options)
         self._tick()
 
@@ -287,7 +287,7 @@ class FuzzedWorld(AppWorld):
     def _begin_outage(self, outage: str) -> None:
         self.outage = outage
         self.broker.has_router = outage != "no_router"
-        connection = self.broker.served_by
+        connection = self.broker.connection
         if connection is not None and outage == "stalled":
             connection.is_stalled = True
         elif connection is not None and outage == "no_broker":
@@ -307,7 +307,7 @@ class FuzzedWorld(AppWorld):
         for topic, text in broker.said:
             self.note("late_change", topic == _TOPIC + "result" and text.endswith(given_up))
         broker.said.clear()
-        if broker.served_by is not None and not broker.served_by.is_stalled:
+        if broker.connection is not None and not broker.connection.is_stalled:
             broker.say("homeassistant/status", "online")
         if not broker.unacknowledged():
             self._changes += 1

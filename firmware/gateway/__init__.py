@@ -1,1 +1,1 @@
-"""Home Assistant: the one node that serves the broker of the home."""
+"""Home Assistant: the active gateway."""

@@ -43,7 +43,7 @@ _OPTIONS: dict[str, dict] = {
 }
 
 
-class Home:
+class BrokerConnection:
     """One connection to the broker. `replica`: a firmware.replica.Replica; `neighbours`: a
     firmware.radio.neighbours.Neighbours; `settings`: a firmware.gateway.gateway.Settings; `stream`:
     a firmware.gateway.mqtt.Stream; `writer`: a firmware.gateway.gateway.Writer."""
@@ -52,11 +52,11 @@ class Home:
         self._replica = replica
         self._neighbours = neighbours
         self._writer = writer
-        self._things = settings.things
+        self._entities = settings.entities
         self._room = settings.room
         self._base = "raftnow/%s/" % level(self._room)
         self._id = "raftnow_" + identifier(self._room)
-        self.is_served = False  # the broker has accepted the connection
+        self.is_online = False  # the broker has accepted the connection
         self._told = {}  # {place: value}: what we have published, so no more than the database
         self._index = None  # the broker has the whole database as of this entry
         self._position = 0  # where the search for changed keys continues
@@ -86,8 +86,8 @@ class Home:
             self._change(now_ms)
         if not client.has_room():
             return
-        if not self.is_served:
-            self.is_served = True
+        if not self.is_online:
+            self.is_online = True
             filters = {self._base + "+/+": SEE, _BIRTH: SEE}
             filters[self._base + "database/+/set"] = OBEY
             client.subscribe(filters)
@@ -107,7 +107,7 @@ class Home:
     def _value(self, place):
         """The value of `place`. A switch that nobody has used is off."""
         value = self._replica.machine.values.get(place)
-        if value is None and self._things.get(place, {}).get("component") == "switch":
+        if value is None and self._entities.get(place, {}).get("component") == "switch":
             return 0
         return value
 
@@ -119,7 +119,7 @@ class Home:
             return False
         told = self._told
         position = 0
-        for places in (self._replica.machine.values, self._things, told):
+        for places in (self._replica.machine.values, self._entities, told):
             for place in places:
                 position += 1
                 if position <= self._position:
@@ -177,7 +177,7 @@ class Home:
             options = {"payload_on": "on", "payload_off": "off"}
         if not component.endswith("sensor"):
             options.update({"command_topic": self._base + state + "/set", "qos": 1})
-        options.update(self._things.get(place, {}))
+        options.update(self._entities.get(place, {}))
         options.pop("component", None)
         title = "place %d" % place if isinstance(place, int) else place
         self._describe(component, name, state, title, options)
@@ -186,7 +186,7 @@ class Home:
         """The kind of entity in Home Assistant; None if the place is empty."""
         if value is None:
             return None
-        component = self._things.get(place, {}).get("component")
+        component = self._entities.get(place, {}).get("component")
         if component:
             return component
         if value == "on" or value == "off":

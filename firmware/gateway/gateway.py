@@ -1,4 +1,4 @@
-"""One node at a time connects the cluster with the home's MQTT broker ("serves" it), so that Home
+"""One node at a time connects the cluster with the MQTT broker ("serves" it), so that Home
 Assistant needs no PC.
 
 The leader names that node in the numbers that all nodes share (raft.sessions). It names another
@@ -6,7 +6,7 @@ one if the node is silent, or cannot serve:
 
     leader                                 node 3
     "3 serves", by an entry of the log --> joins the router's network, connects to the broker
-                                       <-- ORDER_SERVES, each second: how that goes
+                                       <-- ORDER_GATEWAY_REPORT, each second: how that goes
 
 A node that joins a router's network hears no other nodes for some seconds. So the leader does not
 name itself, unless it is alone, and a voter that the majority needs breaks off its search before
@@ -28,7 +28,7 @@ from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
 
 # What a node reports, each with another number.
-SERVES = const(0)  # for how many seconds, 48 days at most
+ACTIVE = const(0)  # for how many seconds, 48 days at most
 NO_ROUTER = const(1)  # MicroPython's status of the Wi-Fi
 FAR_CHANNEL = const(2)  # the router's channel
 NO_BROKER = const(3)
@@ -41,7 +41,7 @@ _STATUS = "<BBI"
 _APPOINTMENTS = const(1 << 22)  # then the numbers repeat: an appointment has 30 bits
 _LOOK_MS = const(100)
 _TELL_MS = const(1000)
-_SERVED_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
+_ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
 _SILENT_MS = const(1000)  # the node was not heard for this time: name another one
 _MUTE_MS = const(4000)  # it is heard, and has not reported for this time: name another one
 _JOIN_MS = const(10_000)  # a node that was just named has this time for its first report
@@ -55,14 +55,15 @@ _AGAIN_MS = const(60_000)  # until a node tries again: by then, the others have 
 
 
 class Settings:
-    """The settings under `home`. `wifi`, `wifi_password`: of the router; `broker`: its IP address;
-    `port`; `user`, `password`: of the broker; `things`: {place: {option: value}}, with the options
-    of Home Assistant, and `component`; `room`: the cluster's name. Raises ConfigError."""
+    """The settings under `gateway`. `wifi`, `wifi_password`: of the router; `broker`: its IP
+    address; `port`; `user`, `password`: of the broker; `entities`: {place: {option: value}}, with
+    the options of Home Assistant, and `component`; `room`: the cluster's name. Raises
+    ConfigError."""
 
     def __init__(self, values, room):
         self.room = room
         if not isinstance(values, dict):
-            raise ConfigError("home is a table")
+            raise ConfigError("gateway is a table")
         values = dict(values)
         self.wifi = text(values, "wifi", 1, 32)
         self.wifi_password = text(values, "wifi_password", 8, 63, "")
@@ -78,26 +79,26 @@ class Settings:
             raise ConfigError("port 8883 encrypts, for which boards lack the memory: use 1883")
         self.user = text(values, "user", 1, 64, "")
         self.password = text(values, "password", 1, 64, "")
-        self.things = {}
-        things = values.pop("things", {})
-        for name in things if isinstance(things, dict) else [things]:
+        self.entities = {}
+        entities = values.pop("entities", {})
+        for name in entities if isinstance(entities, dict) else [entities]:
             place = int(name) if isinstance(name, str) and is_decimal(name) else name
-            if name is things or not isinstance(things[name], dict):
-                raise ConfigError("things has a table for each place: [home.things.lamp]")
+            if name is entities or not isinstance(entities[name], dict):
+                raise ConfigError("entities has a table for each place: [gateway.entities.lamp]")
             try:
                 check_place(place)
             except ValueError as error:
-                raise ConfigError("things: %s" % error)
-            component = things[name].get("component", "sensor")  # it becomes part of a topic
+                raise ConfigError("entities: %s" % error)
+            component = entities[name].get("component", "sensor")  # it becomes part of a topic
             if not isinstance(component, str) or not component.replace("_", "").isalpha():
-                what = "things: component is a name like switch or binary_sensor, not %r"
+                what = "entities: component is a name like switch or binary_sensor, not %r"
                 raise ConfigError(what % (component,))
-            self.things[place] = things[name]
+            self.entities[place] = entities[name]
         for name in values:
-            raise ConfigError("unknown setting %r of home" % name)
+            raise ConfigError("unknown setting %r of gateway" % name)
 
 
-class Trouble(Exception):
+class GatewayError(Exception):
     """This node cannot serve. The arguments are a kind of report, and its other number."""
 
 
@@ -144,7 +145,7 @@ class Gateway:
         self._writer = Writer(replica)
         self._due_ms = 0
         # While this node is named.
-        self._task = None  # the generator `_serve`
+        self._task = None  # the generator `_run`
         self._again_ms = 0  # when it tries again
         self._since_ms = None  # when it began to serve
         self._word = None  # its report to the leader: kind, and the other number << 8
@@ -178,7 +179,7 @@ class Gateway:
                 self._word = None
                 self._again_ms = 0
             elif now_ms >= self._again_ms:
-                self._task = self._serve()
+                self._task = self._run()
         if self._word is not None and now_ms >= self._tell_ms:
             self._tell(raft, now_ms)
 
@@ -192,7 +193,7 @@ class Gateway:
         """Leader: name a node if none serves."""
         server = self._appointment() & 0xFF
         if self._named is None:  # we have just become the leader: believe that it serves
-            self._named, self._said = server, SERVES
+            self._named, self._said = server, ACTIVE
             self._there_ms = self._told_ms = now_ms
             self._named_ms = now_ms - _JOIN_MS
             self._tries = 0
@@ -218,7 +219,7 @@ class Gateway:
                 return
         self._named, self._named_ms, self._said = chosen, now_ms, None
         self._tries += 1
-        if self._last & 0xFF == SERVES:
+        if self._last & 0xFF == ACTIVE:
             self._last = TRIES
 
     def _does_well(self, now_ms):
@@ -229,18 +230,18 @@ class Gateway:
             return False
         if self._said & 0xFF in (NO_BROKER, REFUSED):
             return now_ms - self._named_ms < _BROKER_MS
-        return self._said & 0xFF == SERVES
+        return self._said & 0xFF == ACTIVE
 
     def hear(self, who, word):
         """Leader: node `who` (id) reports `word`."""
         if who == self._named:
             self._said = self._last = word
             self._told_ms = self._replica.now_ms()
-            if word & 0xFF == SERVES:
+            if word & 0xFF == ACTIVE:
                 self._tries = 0
 
     def told(self):
-        """The leader's answer to a POLL for HOME: see `read_status`."""
+        """The leader's answer to a POLL for GATEWAY_STATUS: see `read_status`."""
         if self._named is None:
             return b""
         return pack(_STATUS, self._named, self._channels.home, self._last)
@@ -255,16 +256,16 @@ class Gateway:
 
     def _tell(self, raft, now_ms):
         word = self._word
-        if word == SERVES:
-            served_s = (self._replica.now_ms() - self._since_ms) // 1000
-            word = SERVES | min(served_s, _SERVED_MAX_S) << 8
+        if word == ACTIVE:
+            active_s = (self._replica.now_ms() - self._since_ms) // 1000
+            word = ACTIVE | min(active_s, _ACTIVE_MAX_S) << 8
         self._tell_ms = now_ms + _TELL_MS
         if raft.role == codes.LEADER:
             self.hear(raft.me, word)
         elif raft.leader != codes.NOBODY:
             order = self._replica.for_update().outbox.add(codes.ORDER, raft.leader, raft.term)
             order.request = 0
-            order.order = admin.ORDER_SERVES
+            order.order = admin.ORDER_GATEWAY_REPORT
             order.member = word
 
     def _say(self, kind, number=0):
@@ -272,8 +273,8 @@ class Gateway:
         if word != self._word:
             self._word = word
             self._tell_ms = 0
-            what = "served" if kind == SERVES else "not served: trouble %d, %d" % (kind, number)
-            print("raftnow: the home's broker is", what)
+            what = "active" if kind == ACTIVE else "not active: error %d, %d" % (kind, number)
+            print("raftnow: the MQTT gateway is", what)
 
     def _go_on(self, task, now_ms):
         """Do the next part of the task."""
@@ -282,16 +283,16 @@ class Gateway:
             return
         except StopIteration:
             self._word = None
-        except Trouble as trouble:
-            self._say(*trouble.args)
+        except GatewayError as failure:
+            self._say(*failure.args)
             self._again_ms = now_ms + _AGAIN_MS
         except Exception as error:  # the broker may send anything, and must not stop the node
-            print("raftnow: the home's broker:", repr(error))
+            print("raftnow: MQTT gateway:", repr(error))
             self._say(FAILED)
             self._again_ms = now_ms + _AGAIN_MS
         self._task = None
 
-    def _serve(self):
+    def _run(self):
         """Serve while this node is named. A generator that yields while it waits, as are those
         below."""
         # A node that was off may believe that it is still named.
@@ -302,7 +303,7 @@ class Gateway:
             yield from self._join()
             while self.is_named():
                 yield from self._catch_up()
-                yield from self._serve_broker()
+                yield from self._run_connection()
         finally:
             self._since_ms = None
             self._router.leave(self._channels.home)
@@ -337,7 +338,7 @@ class Gateway:
             router.leave(channels.home)
             channels.call(channel, self._replica.now_ms())
             yield from self._wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
-        raise Trouble(FAR_CHANNEL, channel)
+        raise GatewayError(FAR_CHANNEL, channel)
 
     def _search(self):
         """Find the router and join its network. This node is deaf until it has found it."""
@@ -347,7 +348,7 @@ class Gateway:
         # If the majority needs us, this read needs our ack: the leader's quorum timer starts anew.
         yield from self._catch_up()
         if not self.is_named() or raft.role == codes.LEADER and raft.configuration.majority > 1:
-            raise Trouble(TRIES)
+            raise GatewayError(TRIES)
         began_ms = replica.now_ms()
         # After that, one heartbeat has to reach us, and our ack the leader.
         deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
@@ -355,9 +356,9 @@ class Gateway:
         while not router.is_in():
             now_ms = replica.now_ms()
             if is_needed and now_ms - max(began_ms, raft.heard_leader_ms) >= deaf_max_ms:
-                raise Trouble(NEEDED)
+                raise GatewayError(NEEDED)
             if now_ms - began_ms >= _ROUTER_MS:
-                raise Trouble(NO_ROUTER, router.why_not())
+                raise GatewayError(NO_ROUTER, router.why_not())
             yield
 
     def _majority_needs_us(self):
@@ -375,9 +376,9 @@ class Gateway:
 
         return not (yield from self._wait(others_suffice, raft.settings.election_max_ms))
 
-    def _serve_broker(self):
+    def _run_connection(self):
         """Connect to the broker, and stay until the connection ends."""
-        from raftnow.firmware.gateway.entities import Home
+        from raftnow.firmware.gateway.entities import BrokerConnection
         from raftnow.firmware.gateway.mqtt import Refused
 
         replica = self._replica
@@ -387,13 +388,16 @@ class Gateway:
             stream = self._router.connect(self._settings.broker, self._settings.port)
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
-            home = Home(replica, self._neighbours, self._settings, stream, self._writer)
-            # So `home` never sees the result FENCED: the broker keeps that change for the next one.
+            connection = BrokerConnection(
+                replica, self._neighbours, self._settings, stream, self._writer
+            )
+            # So `connection` never sees the result FENCED: the broker keeps that change for the
+            # next one.
             while self._appointment() == appointment and self.is_named() and self._router.is_in():
-                home.turn(replica.now_ms())
-                if home.is_served and self._word != SERVES:
+                connection.turn(replica.now_ms())
+                if connection.is_online and self._word != ACTIVE:
                     self._since_ms = replica.now_ms()
-                    self._say(SERVES)
+                    self._say(ACTIVE)
                 yield
         except Refused as error:
             self._say(REFUSED, error.args[0])
@@ -403,7 +407,7 @@ class Gateway:
             if stream is not None:
                 stream.close()
         if not self._router.is_in():
-            raise Trouble(NO_ROUTER, self._router.why_not())
+            raise GatewayError(NO_ROUTER, self._router.why_not())
         if self.is_named():
             # Another node may be connected already: wait until we hear that it was named.
             yield from self._wait(lambda: not self.is_named(), _TELL_MS)
@@ -418,5 +422,5 @@ def read_status(data):
     try:
         server, channel, word = unpack(_STATUS, data)
     except Exception:
-        raise ValueError("not about the home's broker: %d bytes" % len(data))
+        raise ValueError("not about the MQTT broker: %d bytes" % len(data))
     return server, channel, word & 0xFF, word >> 8

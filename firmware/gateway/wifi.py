@@ -1,4 +1,4 @@
-"""The home's Wi-Fi, for the node that serves the broker. ESP-NOW uses the same radio, so the
+"""The home's Wi-Fi, for the active gateway. ESP-NOW uses the same radio, so the
 cluster has to be on the router's channel. While a node searches for the router, it hears no other
 nodes for up to 2.4 s."""
 
@@ -39,6 +39,6 @@ class Router:
 
     def connect(self, host, port):
         """A Stream to the broker."""
-        from raftnow.firmware.gateway.mqtt import Stream  # only the node that serves loads it
+        from raftnow.firmware.gateway.mqtt import Stream  # only the active gateway loads it
 
         return Stream(host, port)

@@ -66,8 +66,8 @@ class Cluster:
     key_number: int = 0  # counts the changes of the key, modulo 16
     next_key: bytes = b""  # only while the key is being changed (tools.boards.rekey)
     settings: dict = field(default_factory=dict)  # further settings of all boards
-    # Wi-Fi and MQTT broker at home (firmware.gateway.gateway.Settings)
-    home: dict = field(default_factory=dict)
+    # Wi-Fi and MQTT broker (firmware.gateway.gateway.Settings)
+    gateway: dict = field(default_factory=dict)
     boards: list[BoardEntry] = field(default_factory=list)  # that were flashed
     link: str = LINKS[0]  # how the collector reaches the PC
     ssid: str = ""  # of the Wi-Fi that the collector opens or joins
@@ -196,7 +196,7 @@ class Cluster:
             "channel": self.channel,
             "rate": self.rate,
             "faults": self.faults,
-            **({"home": self.home} if self.home else {}),
+            **({"gateway": self.gateway} if self.gateway else {}),
         } | self.settings
 
     @property

@@ -30,7 +30,7 @@ _TOP = _Table(
     "at the top of the file, above all lines in brackets",
     _types(str, "name key next_key rate host link ssid password")
     | _types(int, "channel port generation key_number")
-    | _types(dict, "settings home boards")
+    | _types(dict, "settings gateway boards")
     | {"nodes": list, "faults": bool},
     required=("name", "key", "nodes"),
 )
@@ -40,9 +40,9 @@ _SETTINGS = _Table(
     | {"led_low": bool}
     | {name: type(one.default) for name, one in inspect.signature(Settings).parameters.items()},
 )
-_HOME = _Table(
-    "below the line [home]",
-    _types(str, "wifi wifi_password broker user password") | {"port": int, "things": dict},
+_GATEWAY = _Table(
+    "below the line [gateway]",
+    _types(str, "wifi wifi_password broker user password") | {"port": int, "entities": dict},
 )
 _BOARD = _Table(
     "below the line [boards.<MAC address>]",
@@ -51,7 +51,7 @@ _BOARD = _Table(
     | _types(bool, "is_ready has_forgotten"),
     required=("role", "id"),
 )
-_TABLES = (_TOP, _SETTINGS, _HOME, _BOARD)
+_TABLES = (_TOP, _SETTINGS, _GATEWAY, _BOARD)
 
 _T = TypeVar("_T")
 _TYPE_NAMES = {
@@ -84,9 +84,9 @@ def check(values: dict[str, Any]) -> None:
     for node in values["nodes"]:
         _check_type("each id in nodes", node, int)
     _check_table(values.get("settings", {}), _SETTINGS)
-    home = values.get("home", {})
-    _check_table(home, _HOME)
-    for key, options in home.get("things", {}).items():
+    gateway = values.get("gateway", {})
+    _check_table(gateway, _GATEWAY)
+    for key, options in gateway.get("entities", {}).items():
         _check_options(key, options)
     for chip, board in values.get("boards", {}).items():
         _check_type("%r in [boards]" % chip, board, dict)
@@ -118,7 +118,7 @@ def _check_type(what: str, value: object, expected: type[_T]) -> _T:
 
 def _check_options(key: str, options: object) -> None:
     """The options of an entity go to Home Assistant as JSON, which has fewer types than TOML."""
-    what = "%r in [home.things]" % key
+    what = "%r in [gateway.entities]" % key
     for name, value in _check_type(what, options, dict).items():
         try:
             json.dumps(value, allow_nan=False)

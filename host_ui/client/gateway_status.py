@@ -1,15 +1,15 @@
-"""Which node connects the cluster to the MQTT broker at home, and what is wrong if none does."""
+"""Which node connects the cluster to the MQTT broker, and what is wrong if none does."""
 
 from datetime import timedelta
 
 from raftnow.firmware.gateway.gateway import (
+    ACTIVE,
     FAILED,
     FAR_CHANNEL,
     NEEDED,
     NO_BROKER,
     NO_ROUTER,
     REFUSED,
-    SERVES,
     TRIES,
 )
 from raftnow.host_ui.client.cluster import Cluster
@@ -27,17 +27,17 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
     broker to serve. `what` is wrong, None if nothing is; `do`: how to mend it."""
     if status is None:
         return None
-    server, channel, kind, number = status
-    home = {"wifi": "?", "broker": "?", "user": ""} | cluster.home
+    active, channel, kind, number = status
+    details = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway
     known = {
-        SERVES: (None, None),
+        ACTIVE: (None, None),
         NO_ROUTER: (
-            "no node finds the Wi-Fi %(wifi)s" % home,
+            "no node finds the Wi-Fi %(wifi)s" % details,
             "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?",
         ),
         NEEDED: (
             "node %d did not find the Wi-Fi %s at once, and the majority cannot spare it for longer"
-            % (server, home["wifi"]),
+            % (active, details["wifi"]),
             "switch on the missing nodes, and check that the router is on, on channel %d" % channel,
         ),
         FAR_CHANNEL: (
@@ -45,36 +45,36 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
             "'raftnow cluster move %d' moves the cluster" % number,
         ),
         NO_BROKER: (
-            "the broker at %(broker)s does not answer" % home,
+            "the broker at %(broker)s does not answer" % details,
             "is it on? Is the address right in cluster.toml?",
         ),
         REFUSED: (
             "the broker refuses the nodes, with MQTT code %d" % number,
             "the log of the broker says why",
         ),
-        FAILED: ("node %d cannot serve the broker" % server, "'raftnow logs' says why: report it"),
-        TRIES: ("no node serves the broker yet", "wait a moment"),
+        FAILED: ("node %d cannot be the gateway" % active, "'raftnow logs' says why: report it"),
+        TRIES: ("there is no active gateway yet", "wait a moment"),
     }
     what = known.get(kind, known[FAILED])
     if kind == NO_ROUTER and number in _PASSWORD:
-        what = "the router refuses the password of the Wi-Fi %(wifi)s" % home, _AGAIN
+        what = "the router refuses the password of the Wi-Fi %(wifi)s" % details, _AGAIN
     elif kind == NO_ROUTER and number not in _AWAY:
         what = "the router refuses the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
     if kind == REFUSED and number in _USER:
-        what = "the broker refuses the user '%(user)s' or the password" % home, _AGAIN
+        what = "the broker refuses the user '%(user)s' or the password" % details, _AGAIN
     if kind == REFUSED and number == _TAKEN:
         what = "another cluster with the same name uses this broker", "switch that one off"
     return {
-        "server": server,
+        "active": active,
         "channel": channel,
-        "broker": home["broker"],
-        "since_s": number if kind == SERVES else None,
+        "broker": details["broker"],
+        "since_s": number if kind == ACTIVE else None,
         "what": what[0],
         "do": what[1],
     }
 
 
-def line(home: dict) -> str:
-    """`home`, as `described` returns it, in one sentence, if a node serves the broker."""
-    text = "node %(server)d serves the broker at %(broker)s, on channel %(channel)d, since " % home
-    return text + str(timedelta(seconds=home["since_s"]))
+def line(details: dict) -> str:
+    """`details`, as `described` returns it, in one sentence, if a node serves the broker."""
+    text = "node %(active)d is the gateway to %(broker)s, on channel %(channel)d, since " % details
+    return text + str(timedelta(seconds=details["since_s"]))

@@ -12,7 +12,7 @@ from raftnow.firmware.admin import (
     COUNTS,
     DATABASE,
     FIRMWARE,
-    HOME,
+    GATEWAY_STATUS,
     MEMBERS,
     NEIGHBOURS,
     WEAR,
@@ -44,7 +44,7 @@ _READ = {
     NEIGHBOURS: neighbours.decode,
     WEAR: counts.decode_wear,
     APP_STATUS: AppStatus.read,
-    HOME: read_status,
+    GATEWAY_STATUS: read_status,
     FIRMWARE: bytes,
 }
 

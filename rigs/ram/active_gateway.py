@@ -1,4 +1,4 @@
-"""Measures how much heap the connection to a home's broker needs, in the official MicroPython: on
+"""Measures how much heap the connection to the MQTT broker needs, in the official MicroPython: on
 each node (firmware.gateway.gateway), and on the node that is connected."""
 
 import gc
@@ -54,11 +54,11 @@ from raftnow.firmware.gateway import gateway  # noqa: E402
 settings = gateway.Settings({"wifi": "Home", "broker": "10.0.0.5"}, "demo")
 part = gateway.Gateway(replica, None, neighbours, settings, None)
 each = used() - before
-from raftnow.firmware.gateway.entities import Home  # noqa: E402
+from raftnow.firmware.gateway.entities import BrokerConnection  # noqa: E402
 
-home = Home(replica, neighbours, settings, Broker(), gateway.Writer(replica))
+connection = BrokerConnection(replica, neighbours, settings, Broker(), gateway.Writer(replica))
 for _ in range(_TURNS):
     now_ms += 10
-    home.turn(now_ms)
-assert home.is_served
-print(json.dumps({"gateway_bytes": each, "serving_bytes": used() - before}))
+    connection.turn(now_ms)
+assert connection.is_online
+print(json.dumps({"gateway_bytes": each, "active_gateway_bytes": used() - before}))

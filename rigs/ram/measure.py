@@ -23,7 +23,7 @@ from rigs.ram.interpreter import OfficialInterpreter, with_firmware
 from rigs.ram.trace import Trace
 
 CODE = pathlib.Path(__file__).with_name("replay.py")
-SERVING = pathlib.Path(__file__).with_name("active_gateway.py")
+ACTIVE_GATEWAY = pathlib.Path(__file__).with_name("active_gateway.py")
 FLASH = ROOT / "tools" / "sim" / "memory_flash.py"  # replay.py imports it
 MEMORY_AT = 0x20000000  # as in replay.py
 NODES = 5
@@ -34,7 +34,7 @@ _LIMIT_S = 600  # of CPU time, for a trace
 
 # The most bytes that are allowed. 64 bytes of garbage are two tuples with ESP-NOW's counters.
 LIMITS = {"basic_heap_bytes": 54_000, "full_heap_bytes": 65_000, "idle_alloc_bytes": 64}
-LIMITS |= {"gateway_bytes": 3000, "serving_bytes": 8000}
+LIMITS |= {"gateway_bytes": 3000, "active_gateway_bytes": 8000}
 
 _APP = """\
 async def main(cluster):
@@ -88,16 +88,18 @@ def measure(say: Callable[[str], None] = print) -> dict:
         "write_alloc_bytes": max(node.write for node in basic),
         "code_bytes": basic[0].code,
         "full_code_bytes": full[0].code,
-        **serving(),
+        **gateway_memory(),
     }
     above = {name: result[name] - most for name, most in LIMITS.items() if result[name] > most}
     return {"ok": not above, **result, "above_goal": above}
 
 
-def serving() -> dict:
-    """Bytes for the connection to a home's broker, on each node and on the connected one."""
-    with OfficialInterpreter(with_firmware({SERVING.name: SERVING.read_bytes()})) as chip:
-        return json.loads(chip.run(SERVING.stem))
+def gateway_memory() -> dict:
+    """Bytes for the connection to the MQTT broker, on each node and on the connected one."""
+    with OfficialInterpreter(
+        with_firmware({ACTIVE_GATEWAY.name: ACTIVE_GATEWAY.read_bytes()})
+    ) as chip:
+        return json.loads(chip.run(ACTIVE_GATEWAY.stem))
 
 
 class Simulation:

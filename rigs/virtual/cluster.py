@@ -32,7 +32,7 @@ class VirtualCluster:
     inside a `with` block. Raises VirtualBoardError.
 
     `port`: UDP port of the collector; 0: any free one. `app`: text or Path of the app on the
-    boards. `home`: as in the cluster file; its router is in reach. `settings`: values of
+    boards. `gateway`: as in the cluster file; its router is in reach. `settings`: values of
     raft.settings that are different from the defaults. `options`: see VirtualBoards.add.
     """
 
@@ -45,7 +45,7 @@ class VirtualCluster:
         seed: int | None = None,
         settings: dict | None = None,
         app: str | Path | None = None,
-        home: dict | None = None,
+        gateway: dict | None = None,
         **options,
     ):
         directory = BUILD / name
@@ -55,12 +55,12 @@ class VirtualCluster:
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         self.cluster = Cluster.create(
-            name, range(1, nodes + 1), port=port, faults=True, home=home or {}
+            name, range(1, nodes + 1), port=port, faults=True, gateway=gateway or {}
         )
         self.cluster.save(directory / "cluster.toml")
         self.boards = VirtualBoards(directory, seed=seed)
-        if home:
-            router = {"ssid": home["wifi"], "key": home["wifi_password"], "channel": 1}
+        if gateway:
+            router = {"ssid": gateway["wifi"], "key": gateway["wifi_password"], "channel": 1}
             options.setdefault("wifi", router)
         files, firmware = start_files(root), modules(root)
         try:

@@ -98,23 +98,23 @@ class HomeAssistant:
         if done["type"] != "create_entry":
             raise VirtualBoardError("Home Assistant does not accept the broker: %s" % done)
 
-    def state(self, thing: str) -> str | None:
+    def state(self, entity: str) -> str | None:
         """The state of an entity; None if it does not know it."""
         try:
-            return self.ask("api/states/" + thing)["state"]
+            return self.ask("api/states/" + entity)["state"]
         except urllib.error.HTTPError:
             return None
 
 
 def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
-    """Press a switch in Home Assistant, while the board that serves the broker loses power. Then
+    """Press a switch in Home Assistant, while the active gateway loses power. Then
     leave everything running for `seconds`. Raises VirtualBoardError, TimeoutError."""
     broker = Broker(DATA / "assistant" / "broker")
     took = []
     assistant = None
     try:
-        home = broker.settings(lamp={"component": "switch"})
-        with VirtualCluster(ROOM, BOARDS, home=home) as demo:
+        gateway = broker.settings(lamp={"component": "switch"})
+        with VirtualCluster(ROOM, BOARDS, gateway=gateway) as demo:
             say("Home Assistant starts; the first time, that takes some minutes")
             assistant = HomeAssistant(hass, broker)
             until(lambda: assistant.state(SWITCH) == "off")
@@ -128,7 +128,7 @@ def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
                 took.append(time.monotonic() - began)
                 say("%s after %.2f s" % (state, took[-1]))
                 time.sleep(3)
-            things = [one["entity_id"] for one in assistant.ask("api/states")]
+            entities = [one["entity_id"] for one in assistant.ask("api/states")]
             say("%s, user and password: %s" % (URL, USER))
             time.sleep(seconds)
     finally:
@@ -136,7 +136,7 @@ def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
             assistant.close()
         broker.kill()
     return {
-        "ok": SWITCH in things,
-        "things": sorted(one for one in things if ".%s_" % ROOM in one),
+        "ok": SWITCH in entities,
+        "entities": sorted(one for one in entities if ".%s_" % ROOM in one),
         "took_s": [round(one, 2) for one in took],
     }

@@ -1,6 +1,7 @@
 """A home for virtual boards: a router, the broker mosquitto, and somebody who presses switches.
 
-`serve` kills whichever board serves, again and again, and looks for changes that were lost.
+`run_power_cuts` kills whichever board serves, again and again, and looks for changes that were
+lost.
 """
 
 import shutil
@@ -13,14 +14,14 @@ from pathlib import Path
 from random import Random
 from threading import Timer
 
-from raftnow.firmware.admin import HOME
+from raftnow.firmware.admin import GATEWAY_STATUS
 from raftnow.firmware.gateway.mqtt import SEE, MqttClient, Stream
 from raftnow.host_ui.client.database import commands_of, parsed_command
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import APPEND, COMMITTED, STALE
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.tools.build import DATA
-from raftnow.tools.demo.gateway import home
+from raftnow.tools.demo.gateway import gateway_settings
 from rigs.virtual.cluster import VirtualCluster, free_port
 from rigs.virtual.image import VirtualBoardError
 
@@ -31,14 +32,14 @@ OFF_S = 4  # a board that was killed gets its power back
 REST_S = 8  # from one death to the next
 WAIT_S = 60
 # What a router may do for a while, and ESP-IDF's reason, if it is there and refuses.
-TROUBLES = {
+OUTAGES = {
     "restarts": 0,
     "is full": 5,
     "has another password": 15,
     "refuses": 203,
     "stays, and the broker restarts": None,
 }
-TROUBLE_S = (2, 20, 60, 240)
+OUTAGE_S = (2, 20, 60, 240)
 CALM_S = 0.5  # from one press to the next, of hours
 # Presses that a broker may have forgotten when it says "offline": 7.5 s until it misses the board,
 # and 10 s more.
@@ -73,9 +74,9 @@ class Broker:
         self._process.kill()
         self._process.wait()
 
-    def settings(self, **things) -> dict:
-        """The `home` of a cluster that is to serve it."""
-        return home("127.0.0.1", self.port) | {"things": things}
+    def settings(self, **entities) -> dict:
+        """The `gateway` of a cluster that is to serve it."""
+        return gateway_settings("127.0.0.1", self.port) | {"entities": entities}
 
 
 class Person(MqttClient):
@@ -172,13 +173,13 @@ class _Log:
 
 def _active_gateway(link: Link, leader: int) -> int:
     """The node that is connected to the broker, according to `leader`."""
-    status = link.read(leader, WAIT_S, STALE, HOME).values_as(tuple)
+    status = link.read(leader, WAIT_S, STALE, GATEWAY_STATUS).values_as(tuple)
     assert status is not None
     return status[0]
 
 
-def serve(deaths: int, say: Callable[[str], None] = print) -> dict:
-    """Somebody presses a switch ten times a second, while the board that serves loses its power
+def run_power_cuts(deaths: int, say: Callable[[str], None] = print) -> dict:
+    """Somebody presses a switch ten times a second, while the active gateway loses its power
     `deaths` times, each fourth time together with the leader. Raises VirtualBoardError,
     TimeoutError."""
     broker = Broker(DATA / "home")
@@ -187,7 +188,7 @@ def serve(deaths: int, say: Callable[[str], None] = print) -> dict:
     pressed = elections = 0
     try:
         with (
-            VirtualCluster("home", BOARDS, home=broker.settings()) as demo,
+            VirtualCluster("home", BOARDS, gateway=broker.settings()) as demo,
             Link.to(demo.cluster, log.hear) as link,
         ):
             person = Person(broker, "home")
@@ -206,18 +207,18 @@ def serve(deaths: int, say: Callable[[str], None] = print) -> dict:
             go_on(REST_S)
             for death in range(1, deaths + 1):
                 leader = link.wait_leader(WAIT_S)
-                server = _active_gateway(link, leader)
+                active = _active_gateway(link, leader)
                 how = "alone" if death % 4 else "with the leader"
-                term, served = log.term, len(person.told["online"])
+                term, online_count = log.term, len(person.told["online"])
                 began = time.monotonic()
-                for node in {server} if death % 4 else {server, leader}:
+                for node in {active} if death % 4 else {active, leader}:
                     cut_power(demo, node)
-                while len(person.told["online"]) == served:
+                while len(person.told["online"]) == online_count:
                     go_on(PRESS_S)
                 took[how].append(time.monotonic() - began)
                 say(
                     "node %d dies %s: another one serves after %.1f s"
-                    % (server, how, took[how][-1])
+                    % (active, how, took[how][-1])
                 )
                 go_on(REST_S)
                 elections += log.term - term if death % 4 else 0
@@ -242,7 +243,7 @@ class _Presser:
     def come(self):
         """Connect to the broker, and wait until a board serves it. Returns how long that took."""
         self._person = Person(self._broker, "home", self._told)
-        return self.wait_served(self._person.look)
+        return self.wait_online(self._person.look)
 
     def press(self):
         online = self._told["online"]
@@ -259,11 +260,11 @@ class _Presser:
         while time.monotonic() < end:
             self.press()
 
-    def wait_served(self, meanwhile):
+    def wait_online(self, meanwhile):
         """Until a board has connected anew."""
         online = self._told["online"]
-        served = online.count("online")
-        return until(lambda: online.count("online") > served, BACK_S, meanwhile)
+        online_count = online.count("online")
+        return until(lambda: online.count("online") > online_count, BACK_S, meanwhile)
 
     def wait_made(self):
         """Until the last one is committed."""
@@ -284,7 +285,7 @@ class _Presser:
         }
 
 
-def trouble(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -> dict:
+def run_outages(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -> dict:
     """For so long, the router restarts on other channels, and refuses, and the broker restarts:
     by that, the cluster must not lose its leader, nor a change that the broker still has. Raises
     VirtualBoardError; TimeoutError if no board serves though all is well again."""
@@ -294,15 +295,15 @@ def trouble(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -
     servers, took = [], []
     try:
         with (
-            VirtualCluster("home", BOARDS, seed=seed, home=broker.settings()) as demo,
+            VirtualCluster("home", BOARDS, seed=seed, gateway=broker.settings()) as demo,
             Link.to(demo.cluster, log.hear) as link,
         ):
             presser = _Presser(broker, lambda: link.run(lambda: False, 0))
             presser.go_on(REST_S)
             first, end = log.term, time.monotonic() + 60 * minutes
             while time.monotonic() < end:
-                what, seconds = draws.choice(list(TROUBLES)), draws.choice(TROUBLE_S)
-                channel, refusal = draws.choice((1, 6, 11)), TROUBLES[what]
+                what, seconds = draws.choice(list(OUTAGES)), draws.choice(OUTAGE_S)
+                channel, refusal = draws.choice((1, 6, 11)), OUTAGES[what]
                 say("the router %s, for %d s" % (what, seconds))
                 if refusal is None:
                     presser.wait_made()  # it keeps nothing on the disk
@@ -314,7 +315,7 @@ def trouble(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -
                     demo.boards.move_router(refusal and channel, refusal)
                     presser.go_on(seconds)
                     demo.boards.move_router(channel)
-                    took.append(presser.wait_served(presser.press))
+                    took.append(presser.wait_online(presser.press))
                 servers.append(_active_gateway(link, link.wait_leader(WAIT_S)))
                 told = "node %d serves %.1f s later, in term %d"
                 say(told % (servers[-1], took[-1], log.term))
@@ -326,11 +327,11 @@ def trouble(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -
     return {
         "ok": log.term == first and not judged["lost"],
         "seed": seed,
-        "troubles": len(took),
+        "outages": len(took),
         "elections_caused": log.term - first,
         "median_s": round(statistics.median(took), 1),
         "most_s": round(max(took), 1),
-        "served_by": {str(one): servers.count(one) for one in sorted(set(servers))},
+        "connection": {str(one): servers.count(one) for one in sorted(set(servers))},
     } | judged
 
 

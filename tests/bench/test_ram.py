@@ -22,8 +22,8 @@ def test_a_node_does_the_same_in_the_simulator_and_in_the_official_micropython(s
 
 
 def test_the_connection_to_a_broker_leaves_room_for_apps():
-    taken = measure.serving()
-    assert 1000 < taken["gateway_bytes"] < taken["serving_bytes"]
+    taken = measure.gateway_memory()
+    assert 1000 < taken["gateway_bytes"] < taken["active_gateway_bytes"]
     assert all(size <= measure.LIMITS[name] for name, size in taken.items())
 
 

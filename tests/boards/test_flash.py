@@ -445,7 +445,7 @@ def test_neighbours_clusters_have_names_and_networks_of_their_own(tmp_path):
 
 
 @pytest.fixture
-def home(boards, tmp_path):
+def flashed_cluster(boards, tmp_path):
     """A cluster file in which node 1 has a place, and that board's Port: it runs our firmware."""
     boards.add("board1", modules=modules())
     boards.start("board1")
@@ -455,9 +455,9 @@ def home(boards, tmp_path):
     return file, Port(boards.port("board1"))
 
 
-def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(home):
+def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(flashed_cluster):
     """Who has flashed all four boards at once has none left for the collector."""
-    file, port = home
+    file, port = flashed_cluster
     with pytest.raises(BoardError, match="this is node 1, and the cluster needs it"):
         flash.Flash(file, Said(), role="collector").run([port])
     cluster = Cluster.load(file)
@@ -480,8 +480,8 @@ def test_all_members_at_once_do_not_become_collectors(tmp_path):
     assert [board.role for board in Cluster.load(file).boards] == ["node"] * 3
 
 
-def test_a_cluster_is_given_up_only_if_no_board_remembers_it(home, boards):
-    file, port = home
+def test_a_cluster_is_given_up_only_if_no_board_remembers_it(flashed_cluster, boards):
+    file, port = flashed_cluster
     said = Said()
     assert not flash.Flash(file, said).run([port])
     assert "no board is left that remembers this cluster" in said.lines[-1]
@@ -491,9 +491,11 @@ def test_a_cluster_is_given_up_only_if_no_board_remembers_it(home, boards):
     assert flash.Flash(file, Said()).run([port])
 
 
-def test_a_board_that_never_got_its_config_does_not_begin_the_cluster(home, boards, tmp_path):
+def test_a_board_that_never_got_its_config_does_not_begin_the_cluster(
+    flashed_cluster, boards, tmp_path
+):
     """Else all others would wait for it for ever."""
-    _, port = home
+    _, port = flashed_cluster
     with serial.SerialBoard(port.name) as board:
         board.write("/config.json", b'{"cluster": "the neighbour\'s"}')
     boards.add("board2", modules=modules())
@@ -534,8 +536,10 @@ def test_two_runs_at_the_same_time_make_one_cluster(boards, tmp_path):
     assert cluster.nodes == [2] and voters == [[], [2]]
 
 
-def test_a_cable_that_is_out_for_a_moment_says_nothing_of_the_cluster(home, boards, monkeypatch):
-    file, port = home
+def test_a_cable_that_is_out_for_a_moment_says_nothing_of_the_cluster(
+    flashed_cluster, boards, monkeypatch
+):
+    file, port = flashed_cluster
 
     def pulled(board):
         boards.unplug("board1")
@@ -549,8 +553,10 @@ def test_a_cable_that_is_out_for_a_moment_says_nothing_of_the_cluster(home, boar
     assert not Cluster.load(file).boards[0].has_forgotten
 
 
-def test_a_board_that_takes_the_place_of_another_one_meanwhile_is_not_taken_for_it(home, boards):
-    file, port = home
+def test_a_board_that_takes_the_place_of_another_one_meanwhile_is_not_taken_for_it(
+    flashed_cluster, boards
+):
+    file, port = flashed_cluster
     boards.add("board2", modules=modules())
     boards.start("board2")
     said = Said()

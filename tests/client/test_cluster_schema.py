@@ -34,8 +34,8 @@ VALID = {
     "settings": {"button": 0, "led": 2, "led_low": True, "watchdog_s": 20, "txpower": 8}
     | {"bytes_max": 1000}
     | {name: value.default for name, value in inspect.signature(Settings).parameters.items()},
-    "home": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
-    | {"user": "me", "password": "secret", "things": {"lamp": {"component": "light"}}},
+    "gateway": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
+    | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}},
     "boards": {
         "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "key_number": 0}
         | {"is_ready": True, "has_forgotten": False}
@@ -55,7 +55,7 @@ def paths(table, prefix=()):
 
 PATHS = list(paths(VALID))
 # All but the names that users choose: chips, keys of the store, and options of Home Assistant.
-FIXED_PATHS = [path for path in PATHS if "things" not in path[:-1] and path[-2:-1] != ("boards",)]
+FIXED_PATHS = [path for path in PATHS if "entities" not in path[:-1] and path[-2:-1] != ("boards",)]
 WRONG_VALUES = ["", "x", "²", "².0.0.1", -1, 1 << 40, 1.5, True, [], [[]], ["x"], [0], {"x": 1}]
 WRONG_VALUES += [datetime.date(2026, 1, 1), float("nan")]
 DELETE = object()
@@ -116,8 +116,8 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
         (("next_key",), "00", "next_key"),
         (("settings", "chanel"), 1, "did you mean 'channel'? Write it at the top"),
         (("settings", "id"), 1, "write 'id' below the line [boards."),
-        (("broker",), "10.0.0.1", "write 'broker' below the line [home]"),
-        (("home", "led"), 2, "write 'led' below the line [settings]"),
+        (("broker",), "10.0.0.1", "write 'broker' below the line [gateway]"),
+        (("gateway", "led"), 2, "write 'led' below the line [settings]"),
         (("port",), 0, ": port is"),
         (("settings", "zzz"), 1, "remove it, or use one of"),
     ],
@@ -127,7 +127,7 @@ def test_error_says_what_to_do(load, path, value, advice):
 
 
 def test_a_key_of_other_digits_than_ascii_is_a_string(load):
-    assert load({("home", "things", "²"): {}}) == ""
+    assert load({("gateway", "entities", "²"): {}}) == ""
 
 
 def test_settings_are_checked_before_there_are_nodes(load):

@@ -1,27 +1,29 @@
-"""What a person reads about the node that serves the home's broker."""
+"""What a person reads about the active gateway."""
 
 import pytest
 
 from raftnow.firmware.gateway.gateway import (
+    ACTIVE,
     FAILED,
     FAR_CHANNEL,
     NEEDED,
     NO_BROKER,
     NO_ROUTER,
     REFUSED,
-    SERVES,
     TRIES,
 )
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.cluster import Cluster
 
-KNOWN = Cluster("demo", b"0" * 32, [1], home={"wifi": "Home", "broker": "10.0.0.5", "user": "me"})
+KNOWN = Cluster(
+    "demo", b"0" * 32, [1], gateway={"wifi": "Home", "broker": "10.0.0.5", "user": "me"}
+)
 
 
 def test_which_node_serves_the_broker_and_since_when():
-    described = gateway_status.described(KNOWN, (3, 6, SERVES, 3723))
+    described = gateway_status.described(KNOWN, (3, 6, ACTIVE, 3723))
     assert described["what"] is None
-    text = "node 3 serves the broker at 10.0.0.5, on channel 6, since 1:02:03"
+    text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
     assert gateway_status.line(described) == text
     assert gateway_status.described(KNOWN, None) is None
 

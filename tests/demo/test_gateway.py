@@ -2,11 +2,11 @@
 
 import pytest
 
-from raftnow.firmware.admin import HOME
+from raftnow.firmware.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import STALE
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.demo.gateway import home_at
+from raftnow.tools.demo.gateway import gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.mqtt import Broker, Person
 from tests.waiting import WAIT_S
@@ -16,16 +16,16 @@ from tests.waiting import WAIT_S
 @pytest.mark.needs("broker")
 def test_another_node_serves_when_one_loses_its_power(tmp_path):
     broker = Broker(tmp_path)
-    home = broker.settings(lamp={"component": "switch"})
+    gateway = broker.settings(lamp={"component": "switch"})
     try:
         with (
-            Demo(3, file=tmp_path / "cluster.toml", home=home) as demo,
+            Demo(3, file=tmp_path / "cluster.toml", gateway=gateway) as demo,
             Link.to(demo.cluster) as link,
         ):
             person = Person(broker, "demo")
             person.until(lambda: person.last("database/lamp") == "0")
-            server = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, HOME).values[0]
-            demo.world.kill(server)
+            active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
+            demo.world.kill(active)
             person.want("lamp", "1")
             person.until(lambda: person.last("database/lamp") == "1")
             assert "offline" not in person.told["online"]
@@ -34,14 +34,17 @@ def test_another_node_serves_when_one_loses_its_power(tmp_path):
 
 
 def test_the_address_of_a_broker_is_parsed():
-    home = home_at("me:secret@127.0.0.1:1884")
-    assert [home[name] for name in ("user", "password", "broker", "port")] == [
+    gateway = gateway_settings_at("me:secret@127.0.0.1:1884")
+    assert [gateway[name] for name in ("user", "password", "broker", "port")] == [
         "me",
         "secret",
         "127.0.0.1",
         1884,
     ]
-    assert "user" not in home_at("127.0.0.1") and home_at("127.0.0.1")["port"] == 1883
+    assert (
+        "user" not in gateway_settings_at("127.0.0.1")
+        and gateway_settings_at("127.0.0.1")["port"] == 1883
+    )
     for wrong in ("", "127.0.0.1:x", "no such name"):
         with pytest.raises(DemoError, match="cannot find the broker"):
-            home_at(wrong)
+            gateway_settings_at(wrong)

@@ -1,9 +1,9 @@
-"""One node serves the home's broker, and another one when it cannot."""
+"""One node serves the MQTT broker, and another one when it cannot."""
 
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
 from raftnow.firmware.gateway.entities import identifier, level, place_of, typed
-from raftnow.firmware.gateway.gateway import NO_ROUTER, REFUSED, SERVES, Settings, read_status
+from raftnow.firmware.gateway.gateway import ACTIVE, NO_ROUTER, REFUSED, Settings, read_status
 from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.raft.database import set_command
 from raftnow.raft.message import BUSY, COMMITTED
@@ -11,21 +11,21 @@ from raftnow.tools.sim.memory_broker import Broker, Router
 from tests.portable.network import raises
 from tests.portable.testbed import Testbed
 
-HOME = {"wifi": "Home", "broker": "10.0.0.5", "things": {"lamp": {"component": "switch"}}}
+SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": {"lamp": {"component": "switch"}}}
 
 
 class House(Testbed):
     """Nodes in reach of a router, behind which there is a broker."""
 
     def __init__(self, n=3, turn_ms=5, **settings):
-        super().__init__(n, home=HOME, **settings)
+        super().__init__(n, gateway=SETTINGS, **settings)
         self.turn_ms = turn_ms
         self.broker = Broker(lambda: self.now_ms)
         for number in self.nodes:
             self.routers[number] = Router(self.broker, lambda: self.now_ms)
         for number in self.nodes:
             self.start(number)
-        self.until(lambda: self.served())
+        self.until(lambda: self.is_online())
 
     def start(self, number):
         self.boot(number)
@@ -57,17 +57,17 @@ class House(Testbed):
     def status(self):
         return read_status(self.leader().driver.gateway.told())
 
-    def served(self):
+    def is_online(self):
         """The broker lets somebody in, and the leader knows."""
-        if self.broker.served_by is None or self.leader() is None:
+        if self.broker.connection is None or self.leader() is None:
             return False
         status = self.status()
-        return status is not None and status[2] == SERVES
+        return status is not None and status[2] == ACTIVE
 
     def kill(self, number: int) -> None:
         """Cut a node's power. If it is the gateway, the broker notices at once."""
-        if number == self.named() and self.broker.served_by is not None:
-            self.broker.served_by.close()
+        if number == self.named() and self.broker.connection is not None:
+            self.broker.connection.close()
         self[number].off()
 
     def isolate(self, number: int) -> None:
@@ -110,8 +110,8 @@ def test_another_node_serves_when_one_dies_and_no_change_is_lost():
         house.want(1, str(value))
     first = house.named()
     house[first].off()
-    house.broker.served_by.close()
-    assert house.until(lambda: house.served() and house.named() != first) < 3000
+    house.broker.connection.close()
+    assert house.until(lambda: house.is_online() and house.named() != first) < 3000
     house.until(lambda: house.told("database/1") == "8")
     results = [text for topic, text in house.broker.said if topic.endswith("/result")]
     assert [text.split(":")[0] for text in results][-8:] == ["1 to %d" % n for n in range(1, 9)]
@@ -122,7 +122,7 @@ def test_an_election_does_not_disturb_the_node_that_serves():
     """Not even if it wins. If it searched for the router again, the others would miss it."""
     house = House()
     first = house.named()
-    serving = house.broker.served_by
+    connection = house.broker.connection
     house.leader().off()
     house.until(lambda: house.leader() is not None)
     house.run(1000)
@@ -130,14 +130,14 @@ def test_an_election_does_not_disturb_the_node_that_serves():
         house.at_leader(lambda raft: raft.transfer(first))
         house.run(1000)
     assert house.leader().number == first == house.named()
-    assert house.broker.served_by is serving and house.routers[first].tries == 1
+    assert house.broker.connection is connection and house.routers[first].tries == 1
 
 
 def test_a_node_may_serve_for_longer_than_its_reports_can_say():
     house = House()
     house[house.named()].driver.gateway._since_ms -= 60 * 86_400_000
     house.run(2000)
-    assert house.status()[2] == SERVES and house.status()[3] > 48 * 86_400
+    assert house.status()[2] == ACTIVE and house.status()[3] > 48 * 86_400
 
 
 def test_a_node_that_is_cut_off_stops_and_does_not_come_back():
@@ -145,20 +145,20 @@ def test_a_node_that_is_cut_off_stops_and_does_not_come_back():
     house = House()
     first = house.named()
     house.isolate(first)
-    house.until(lambda: house.named() != first and house.served())
+    house.until(lambda: house.named() != first and house.is_online())
     house.run(3000)
     assert not house.routers[first].is_in()
     house.cut = set()
-    serving = house.broker.served_by
+    connection = house.broker.connection
     house.run(5000)
-    assert house.broker.served_by is serving
+    assert house.broker.connection is connection
 
 
 def test_a_node_whose_serving_part_stands_still_is_replaced():
     house = House()
     first = house.named()
     house[first].driver.gateway.turn = lambda now_ms: None
-    assert house.until(lambda: house.named() != first and house.served()) < 7000
+    assert house.until(lambda: house.named() != first and house.is_online()) < 7000
 
 
 def test_without_a_router_nodes_look_for_it_less_and_less():
@@ -171,18 +171,18 @@ def test_without_a_router_nodes_look_for_it_less_and_less():
     assert sum([router.tries for router in house.routers.values()]) - tries <= 4
     assert house.status()[2:] == (NO_ROUTER, 201)
     house.broker.has_router = True
-    house.until(house.served, 70_000)
+    house.until(house.is_online, 70_000)
 
 
 def test_a_broker_that_refuses_for_a_while():
     house = House()
     first = house.named()
     house.broker.reason = 0x86
-    house.broker.served_by.say(0xE0, b"\x8b")
+    house.broker.connection.say(0xE0, b"\x8b")
     house.until(lambda: house.status()[2:] == (REFUSED, 0x86))
     house.run(20_000)
     house.broker.reason = 0
-    assert house.until(house.served) < 3000
+    assert house.until(house.is_online) < 3000
     assert house.named() == first, "others would be refused, too"
 
 
@@ -195,7 +195,7 @@ def test_a_node_whose_app_reads_a_lot_does_not_stand_still():
         done(BUSY if len(asked) < 50 else COMMITTED)
 
     house[house.named()].driver.replica.read = read
-    house.broker.served_by.say(0xE0, b"\x8b")
+    house.broker.connection.say(0xE0, b"\x8b")
     house.until(lambda: len(asked) >= 50)
     assert len(set(asked)) == len(asked), "it goes on with its work before it asks again"
 
@@ -205,7 +205,7 @@ def test_the_cluster_follows_the_router():
     house.run(10_000)  # after a move, it stays for a while
     house.broker.channel = 6
     house.kill(house.named())
-    house.until(lambda: house.served() and house.status()[1] == 6)
+    house.until(lambda: house.is_online() and house.status()[1] == 6)
     assert {node.driver.channels.home for node in house.on()} == {6}
 
 
@@ -290,7 +290,7 @@ def test_changes_that_have_waited_come_one_after_another():
     most = 0
     while house.told("database/1") != "200":
         house.run(20)
-        if house.broker.served_by is not None:
+        if house.broker.connection is not None:
             most = max(most, house.broker.in_hand())
     assert 0 < most < 30
 
@@ -334,14 +334,14 @@ def test_settings_say_what_is_wrong():
         "broker": "homeassistant.local",
         "port": 8883,
         "wifi": "",
-        "things": {"1": 3},
+        "entities": {"1": 3},
         "wife": "Home",
     }
     for name in wrong:
         values = dict(good)
         values[name] = wrong[name]
         raises(ConfigError, Settings, values, "demo")
-    raises(ConfigError, Settings, good | {"things": {"lamp": {"component": "#"}}}, "demo")
+    raises(ConfigError, Settings, good | {"entities": {"lamp": {"component": "#"}}}, "demo")
 
 
 def test_a_place_is_set_while_nobody_looks():
@@ -355,4 +355,4 @@ def test_a_busy_node_that_seldom_has_its_turn():
     """What it does then takes time, and the clock goes on meanwhile."""
     house = House(turn_ms=100)
     house.run(3000)
-    assert house.status()[2] == SERVES and house.status()[3] > 0
+    assert house.status()[2] == ACTIVE and house.status()[3] > 0

@@ -1,7 +1,7 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
-from raftnow.firmware.gateway.entities import Home, identifier, level, place_of, typed
-from raftnow.firmware.gateway.gateway import SERVES
+from raftnow.firmware.gateway.entities import BrokerConnection, identifier, level, place_of, typed
+from raftnow.firmware.gateway.gateway import ACTIVE
 from raftnow.firmware.gateway.mqtt import WANTED_MAX
 from raftnow.raft import membership
 from raftnow.raft.database import set_command
@@ -80,7 +80,7 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     house.drop = drop_first_write
     house.want(1, "1")
     house.until(lambda: copies)
-    house.broker.served_by.say(0xE0, b"\x8b")
+    house.broker.connection.say(0xE0, b"\x8b")
     house.want(1, "2")
     house.run(4000)
     house.drop = None
@@ -92,7 +92,7 @@ def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
     house = House(5)
     values = record_changes(house, 1)
     house.run(500)
-    house.broker.served_by.is_stalled = True
+    house.broker.connection.is_stalled = True
     for value in range(1, 4):
         house.want(1, str(value))
     house.run(1000)
@@ -128,9 +128,9 @@ def run_with_random_faults(seed: int) -> int:
             if broker.unacknowledged() < WANTED_MAX and draws.below(2):
                 sent += 1
                 house.want(1, str(sent))
-            if broker.served_by is not None and not draws.below(20):
-                broker.served_by.is_stalled = True
-            if broker.served_by is not None and not draws.below(20):
+            if broker.connection is not None and not draws.below(20):
+                broker.connection.is_stalled = True
+            if broker.connection is not None and not draws.below(20):
                 broker.disconnect(0x8B)
             house.run(250)
         if house.leader() is not None and house.named() != gateway:
@@ -163,7 +163,7 @@ def test_bare_majority_keeps_its_leader_while_there_is_no_router():
         house.run(1000)
         assert house.leader() is not None and house.leader().raft.term == term, value
     house.broker.has_router = True
-    house.until(house.served, 70_000)
+    house.until(house.is_online, 70_000)
     assert house.leader().raft.term == term
 
 
@@ -171,10 +171,10 @@ def test_three_nodes_fail_over_to_a_router_on_channel_11():
     house = House()
     house.run(10_000)  # the cluster stays on a channel for that long
     house.broker.channel = 11
-    house.until(lambda: house.served() and house.status()[1] == 11, 60_000)
+    house.until(lambda: house.is_online() and house.status()[1] == 11, 60_000)
     first, term = house.named(), house.leader().raft.term
     house.kill(first)
-    house.until(lambda: house.named() != first and house.served(), 6000)
+    house.until(lambda: house.named() != first and house.is_online(), 6000)
     assert house.leader().raft.term == term
 
 
@@ -182,7 +182,7 @@ def test_gateway_that_is_elected_after_a_power_cut_does_not_search_as_leader():
     house = House()
     gateway = house.named()
     house.broker.has_router = False
-    house.broker.served_by.close()
+    house.broker.connection.close()
     for number in house.nodes:
         house.routers[number].leave(1)
         house.start(number)
@@ -201,7 +201,7 @@ def weight(value) -> int:
     """Roughly the bytes that the gateway's own objects and containers keep alive."""
     if isinstance(value, (str, bytes, bytearray)):
         return 16 + len(value)
-    if type(value).__name__ in ("Home", "MqttClient"):
+    if type(value).__name__ in ("BrokerConnection", "MqttClient"):
         value = list(value.__dict__.values())
     elif isinstance(value, dict):
         value = list(value) + list(value.values())
@@ -215,23 +215,23 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> House:
     leader stays, and a change gets through afterwards."""
     house = House()
     term, gateway = house.leader().raft.term, house.named()
-    homes = []
-    turn = Home.turn
+    connections = []
+    turn = BrokerConnection.turn
 
-    def watched_turn(home, now_ms):
-        homes[:] = [home]
-        turn(home, now_ms)
+    def watched_turn(current, now_ms):
+        connections[:] = [current]
+        turn(current, now_ms)
 
-    Home.turn = watched_turn
+    BrokerConnection.turn = watched_turn
     try:
         for n in range(ms // 20):
-            if house.broker.served_by is not None:
-                attack(house, house.broker.served_by, n)
+            if house.broker.connection is not None:
+                attack(house, house.broker.connection, n)
             house.run(20)
-            if homes and n % 10 == 0:
-                assert weight(homes[0]) < bytes_max
+            if connections and n % 10 == 0:
+                assert weight(connections[0]) < bytes_max
     finally:
-        Home.turn = turn
+        BrokerConnection.turn = turn
     house.want(2, "7")
     house.until(lambda: house.told("database/2") == "7", 60_000)
     assert (house.leader().raft.term, house.named()) == (term, gateway)
@@ -308,13 +308,13 @@ def test_messages_on_unexpected_topics_are_ignored():
 
 def test_connection_ends_if_the_broker_talks_but_answers_no_ping():
     house = House()
-    connection = house.broker.served_by
+    connection = house.broker.connection
     connection.write = len  # the packets get lost
     house.broker.check_keep_alive = lambda stream: None
     for _ in range(65):
         connection.deliver(0, 0, "homeassistant/status", "offline")
         house.run(1000)
-    assert house.broker.served_by is not connection
+    assert house.broker.connection is not connection
 
 
 def test_repeated_birth_messages_do_not_starve_any_key():
@@ -382,7 +382,7 @@ def test_client_pings_although_it_keeps_receiving():
         house.broker.say("homeassistant/status", "offline")
         house.run(200)
         assert house.broker.disconnects == []
-    assert house.status()[2] == SERVES
+    assert house.status()[2] == ACTIVE
 
 
 def test_removed_node_loses_its_entity():

@@ -67,8 +67,8 @@ def led(seed, **settings):
 def all_on(world, channel, limit_ms):
     """Wait until all nodes are on `channel`, with a leader; returns how many ms it took."""
     begin_ms = world.now_ms
-    homes = lambda: {b.driver.channels.home for b in world.alive()}  # noqa: E731
-    assert world.run_until_true(lambda: homes() == {channel}, limit_ms), homes()
+    channels = lambda: {b.driver.channels.home for b in world.alive()}  # noqa: E731
+    assert world.run_until_true(lambda: channels() == {channel}, limit_ms), channels()
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
     return world.now_ms - begin_ms
 

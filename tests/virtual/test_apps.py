@@ -76,8 +76,8 @@ class ClusterWithApp(VirtualCluster):
         assert command.state == "committed", command.text
 
 
-def test_only_a_leader_with_a_majority_switches_the_relay():
-    source = (EXAMPLES / "failover.py").read_text() + REPORTS % "now = Pin(RELAY).value()"
+def test_only_a_leader_with_a_majority_switches_the_output():
+    source = (EXAMPLES / "failover.py").read_text() + REPORTS % "now = Pin(OUTPUT).value()"
     with ClusterWithApp(source) as running:
         leader = running.leader()
         nodes = list(running.cluster.nodes)

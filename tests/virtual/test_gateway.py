@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.admin import HOME
+from raftnow.firmware.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import status
@@ -21,9 +21,9 @@ def broker(tmp_path):
 
 
 def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
-    home = broker.settings(lamp={"component": "switch"})
+    gateway = broker.settings(lamp={"component": "switch"})
     with (
-        VirtualCluster("served", 3, home=home) as running,
+        VirtualCluster("served", 3, gateway=gateway) as running,
         Link.to(running.cluster) as link,
     ):
         person = Person(broker, "served")
@@ -34,14 +34,14 @@ def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
         assert link.set(None, 2, 34, WAIT_S).state == "committed"
         person.until(lambda: person.last("database/2") == "34")
 
-        server = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, HOME).values[0]
-        running.kill(server)
+        active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
+        running.kill(active)
         person.want("lamp", "0")
         person.until(lambda: person.last("database/lamp") == "0")
         assert "offline" not in person.told["online"]
         found = status.look(running.cluster)
-        assert found["home"]["server"] != server and found["home"]["since_s"] < WAIT_S
-        assert "serves the broker at 127.0.0.1" in "\n".join(status.lines(found))
+        assert found["gateway"]["active"] != active and found["gateway"]["since_s"] < WAIT_S
+        assert "is the gateway to 127.0.0.1" in "\n".join(status.lines(found))
 
         broker.kill()
         until(lambda: "does not answer" in str(status.look(running.cluster)["problems"]))

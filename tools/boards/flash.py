@@ -347,13 +347,13 @@ def _alone(folder):
         yield
 
 
-def _each(do, things):
-    """Call `do(thing)` for all `things` at the same time; returns the results."""
-    if len(things) == 1:  # a browser has no threads
-        return [do(thing) for thing in things]
+def _each(do, items):
+    """Call `do(item)` for all `items` at the same time; returns the results."""
+    if len(items) == 1:  # a browser has no threads
+        return [do(item) for item in items]
     # Its threads end with a Ctrl-C, which those of concurrent.futures do not.
-    with ThreadPool(len(things)) as pool:
-        job = pool.map_async(do, things)
+    with ThreadPool(len(items)) as pool:
+        job = pool.map_async(do, items)
         while not job.ready():
             job.wait(0.2)  # without a limit, Windows holds back a Ctrl-C until all is done
         return job.get()

@@ -49,7 +49,7 @@ def demo(
     from raftnow.tools.boards.apps import load as check
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
-    from raftnow.tools.demo.gateway import home_at
+    from raftnow.tools.demo.gateway import gateway_settings_at
     from raftnow.tools.demo.running_demo import RECORDINGS
 
     make = Demo
@@ -61,8 +61,8 @@ def demo(
         check(app, is_source=True)
     modules = {app.stem: app.read_bytes()} if app else {}
     viewer = None if plain else import_viewer()
-    home = home_at(broker) if broker else {}
-    with make(nodes=nodes, port=port, apps=modules, seed=seed or None, home=home) as running:
+    gateway = gateway_settings_at(broker) if broker else {}
+    with make(nodes=nodes, port=port, apps=modules, seed=seed or None, gateway=gateway) as running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (nodes, cluster.port))
         raftnow = "raftnow" if shutil.which("raftnow") else sys.argv[0]

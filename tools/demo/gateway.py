@@ -8,13 +8,13 @@ from raftnow.tools.demo.running_demo import DemoError
 _PORT = 1883
 
 
-def home(broker: str, port: int, **others) -> dict:
+def gateway_settings(broker: str, port: int, **others) -> dict:
     """The home's section of the cluster file."""
     router = {"wifi": "home", "wifi_password": "at the door"}
     return router | {"broker": broker, "port": port} | others
 
 
-def home_at(broker: str) -> dict:
+def gateway_settings_at(broker: str) -> dict:
     """The same for a broker that is written as user:password@address:port. Raises DemoError."""
     try:
         parts = urlsplit("//" + broker)
@@ -26,7 +26,7 @@ def home_at(broker: str) -> dict:
         what = "cannot find the broker %s (%s): write user:password@address"
         raise DemoError(what % (broker, error)) from None
     user = {"user": parts.username, "password": parts.password or ""} if parts.username else {}
-    return home(address, port, **user)
+    return gateway_settings(address, port, **user)
 
 
 class Router:

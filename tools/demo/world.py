@@ -41,14 +41,14 @@ class LiveNode(SimulatedNode):
         self.apps = SimulatedPlatform(self)
 
     def new_router(self):
-        if self.config.home is None:
+        if self.config.gateway is None:
             return None
         from raftnow.tools.demo.gateway import Router
 
         return Router(self)
 
     def run_app(self, driver):
-        """Run the app for a moment, and the connection to the home's broker."""
+        """Run the app for a moment, and the connection to the MQTT broker."""
         if driver.gateway is not None:
             driver.gateway.turn(driver.replica.now_ms())
         if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:

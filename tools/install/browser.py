@@ -80,13 +80,13 @@ class Installer:
         FILE.write_text(text)
         return _told(lambda: Cluster.load(FILE))
 
-    def install(self, role, home, source):
-        """Add the board at the port to the cluster. `home`: that table of the cluster file as
+    def install(self, role, gateway, source):
+        """Add the board at the port to the cluster. `gateway`: that table of the cluster file as
         JSON; `source`: its source, "" for none."""
 
         def run():
             cluster = Cluster.load(FILE)
-            cluster.home = json.loads(home)
+            cluster.gateway = json.loads(gateway)
             _keep(cluster)
             APP_FILE.write_text(source)
             app = APP_FILE if source.strip() else None
@@ -114,7 +114,7 @@ def _told(do):
     with contextlib.suppress(ClusterError):
         cluster = Cluster.load(FILE)
         boards = [vars(board) for board in cluster.boards]
-        told |= {"name": cluster.name, "home": cluster.home, "boards": boards}
+        told |= {"name": cluster.name, "gateway": cluster.gateway, "boards": boards}
         told["file"] = FILE.read_text()
     if Path(flash.SAVED).exists():
         told["saved"] = shutil.make_archive(flash.SAVED, "zip", flash.SAVED)

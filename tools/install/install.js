@@ -10,7 +10,7 @@ const UP = "It is up. From now on, it only needs power. You can plug in the next
 const $ = (id) => document.getElementById(id);
 const facts = fetch("source.json").then((response) => response.json());
 let python, installer;
-let home = {}; // what the cluster file says of it
+let gateway = {}; // what the cluster file says of it
 let now = ""; // the cluster file, if there is something to lose
 let kept = ""; // the same as the person has it
 
@@ -106,10 +106,10 @@ function show({ error, name, boards, file, saved, ...more }) {
   ($("work").hidden ? $("choice") : $("outcome")).after($("trouble"));
   if (!name) return;
   $("choice").hidden = true;
-  home = more.home;
+  gateway = more.gateway;
   if ($("extras").hidden) {
-    $("with-home").checked = Object.keys(home).length > 0;
-    for (const input of $("home").elements) input.value = home[input.name] ?? "";
+    $("with-gateway").checked = Object.keys(gateway).length > 0;
+    for (const input of $("gateway").elements) input.value = gateway[input.name] ?? "";
     showExtras();
   }
   $("now").hidden = $("extras").hidden = $("work").hidden = false;
@@ -154,12 +154,12 @@ window.onbeforeunload = (event) => (now !== kept || $("go").disabled) && event.p
 
 function showExtras() {
   $("source").hidden = !$("with-app").checked;
-  $("home").hidden = !$("with-home").checked;
+  $("gateway").hidden = !$("with-gateway").checked;
 }
 
-$("with-app").onchange = $("with-home").onchange = showExtras;
+$("with-app").onchange = $("with-gateway").onchange = showExtras;
 $("source").value = localStorage.getItem("app") ?? ""; // that of *Try it*
-$("home").onsubmit = () => false;
+$("gateway").onsubmit = () => false;
 
 // A board.
 
@@ -176,10 +176,10 @@ $("go").onclick = async () => {
     return set($("outcome"), { textContent: "No port was chosen." });
   }
   $("written").hidden = false;
-  const typed = { ...home, ...Object.fromEntries(new FormData($("home"))) };
-  const filled = Object.entries(typed).filter(([, value]) => $("with-home").checked && value !== "");
-  const served = JSON.stringify(Object.fromEntries(filled));
-  const isUp = await ask("install", $("role").value, served, $("with-app").checked ? $("source").value : "");
+  const typed = { ...gateway, ...Object.fromEntries(new FormData($("gateway"))) };
+  const filled = Object.entries(typed).filter(([, value]) => $("with-gateway").checked && value !== "");
+  const gatewayJson = JSON.stringify(Object.fromEntries(filled));
+  const isUp = await ask("install", $("role").value, gatewayJson, $("with-app").checked ? $("source").value : "");
   $("written").hidden = true;
   $("written").removeAttribute("value"); // so that it moves until there is one
   if (isUp) set($("outcome"), { textContent: UP, className: "good" });

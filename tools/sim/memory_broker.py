@@ -23,11 +23,11 @@ def is_legal_topic(topic: str) -> bool:
 
 
 class Router:
-    """The Wi-Fi of one node, and its way into the home. `home`: the Broker that is there;
+    """The Wi-Fi of one node, and its way into the home. `broker`: the Broker that is there;
     `clock()`: ms. Whoever looks for the router does not hear the cluster meanwhile."""
 
-    def __init__(self, home, clock):
-        self.home = home
+    def __init__(self, broker, clock):
+        self.broker = broker
         self.tries = 0
         self.channel = 1
         self._clock = clock
@@ -43,10 +43,10 @@ class Router:
         """The channel on which it hears others now, 0: none."""
         if self._since_ms is None:
             return self.channel
-        home = self.home
-        passed_ms = self._clock() - self._since_ms - home.channel * _SCAN_MS
-        self.channel = home.channel if home.has_router and passed_ms >= 0 else 0
-        if not self.channel or home.refusal:
+        broker = self.broker
+        passed_ms = self._clock() - self._since_ms - broker.channel * _SCAN_MS
+        self.channel = broker.channel if broker.has_router and passed_ms >= 0 else 0
+        if not self.channel or broker.refusal:
             self._joined = 0
         elif passed_ms >= _JOIN_MS and not self._joined:
             self._joined = self.channel
@@ -60,7 +60,7 @@ class Router:
         return self.listens() and self._joined == self.channel
 
     def why_not(self):
-        return self.home.refusal or _NOT_FOUND
+        return self.broker.refusal or _NOT_FOUND
 
     def settle(self):
         return self.channel
@@ -71,7 +71,7 @@ class Router:
         self.channel = channel
 
     def connect(self, host, port):
-        return _Stream(self.home)
+        return _Stream(self.broker)
 
 
 class Broker:
@@ -88,13 +88,13 @@ class Broker:
         self.kept = {}
         self.said = []  # (topic, text), in order
         self.most_at_once = 0  # bytes that a node has sent without a ping behind them
-        self.served_by = None
+        self.connection = None
         self._asked = []  # (number, topic, text) that nobody has acknowledged
         self._number = 0
 
     def _connection(self) -> "_Stream":
-        assert self.served_by is not None, "no gateway is connected"
-        return self.served_by
+        assert self.connection is not None, "no gateway is connected"
+        return self.connection
 
     def say(self, topic, text):
         """Somebody says `text` there, at most once."""
@@ -104,8 +104,8 @@ class Broker:
         """The same, at least once."""
         self._number += 1
         self._asked.append((self._number, topic, text))
-        if self.served_by is not None:
-            self.served_by.deliver(2, *self._asked[-1])
+        if self.connection is not None:
+            self.connection.deliver(2, *self._asked[-1])
 
     def unacknowledged(self) -> int:
         return len(self._asked)
@@ -117,20 +117,20 @@ class Broker:
     def disconnect(self, reason: int) -> None:
         self.disconnects.append(reason)
         self._connection().say(0xE0, bytes([reason]))
-        self.served_by = None
+        self.connection = None
 
     def check_keep_alive(self, stream: "_Stream") -> None:
         """MQTT 5, 3.1.2.10: only packets from the client count."""
-        if stream is self.served_by and self.clock() - stream.sent_ms > stream.keep_alive_s * 1500:
+        if stream is self.connection and self.clock() - stream.sent_ms > stream.keep_alive_s * 1500:
             self.disconnect(_KEEP_ALIVE_TIMEOUT)
 
     def let_in(self, stream):
         if self.reason:
             stream.say(0x20, bytes([0, self.reason, 0]))
             return
-        if self.served_by is not None:
-            self.served_by.say(0xE0, bytes([_TAKEN_OVER]))
-        self.served_by = stream
+        if self.connection is not None:
+            self.connection.say(0xE0, bytes([_TAKEN_OVER]))
+        self.connection = stream
         stream.say(0x20, b"\0\0\0")
         for asked in self._asked:
             stream.deliver(2, *asked)
@@ -140,7 +140,7 @@ class Broker:
         if kind == 0x10:
             stream.keep_alive_s = unpack_from(">H", body, 8)[0]
             self.let_in(stream)
-        elif stream is not self.served_by:
+        elif stream is not self.connection:
             return
         elif kind == 0xC0:
             stream.say(0xD0, b"")
@@ -215,5 +215,5 @@ class _Stream:
             self._broker.hear(self, kind, body)
 
     def close(self):
-        if self._broker.served_by is self:
-            self._broker.served_by = None
+        if self._broker.connection is self:
+            self._broker.connection = None
