@@ -1,1 +1,1 @@
-"""The board that connects the cluster's radio with a PC."""
+"""The board that connects the cluster's radio with a host."""

@@ -1,7 +1,7 @@
 """Passes frames between ESP-NOW and UDP. It cannot read them.
 
-Each frame that the radio hears goes to all subscribed PCs, several in one datagram. Each frame from
-a subscribed PC goes to the radio, up to a limit per second (collector/protocol.py).
+Each frame that the radio hears goes to all subscribed clients, several in one datagram. Each frame
+from a subscribed client goes to the radio, up to a limit per second (collector/protocol.py).
 """
 
 from hashlib import sha256
@@ -14,7 +14,7 @@ from raftnow.raft.wire import TAG_SIZE
 _BATCH_MS = const(10)  # a frame waits at most this long for others to fill the datagram
 _FRAMES_A_STEP = const(32)
 _DATAGRAMS_A_STEP = const(8)
-# PCs may send a frame each _FRAME_EVERY_MS, and after a pause this many at once.
+# Clients may send a frame each _FRAME_EVERY_MS, and after a pause this many at once.
 _BURST = const(20)
 _FRAME_EVERY_MS = const(10)
 _NO_MAC = bytes(6)
@@ -23,7 +23,7 @@ _NONCE_MS = const(4000)  # between two nonces; the one before stays valid for as
 
 
 class _Subscriber:
-    """The client `name` of a PC, at `address`."""
+    """The client `name` of a host, at `address`."""
 
     def __init__(self, name, address):
         self.name = name
@@ -95,7 +95,7 @@ class Collector:
         try:
             self._udp.sendto(datagram, address)
         except OSError:
-            pass  # no buffer or no route: the PC sees a gap in the sequence
+            pass  # no buffer or no route: the host sees a gap in the sequence
 
     def _listen(self, now_ms):
         self._forget(now_ms)
@@ -203,7 +203,7 @@ class Collector:
         self._tell(protocol.refused(reason), subscriber.address)
 
     def _pass_on(self, frame, sender):
-        """Pass a frame of one PC to the other PCs: the radio does not hear itself."""
+        """Pass a frame of one client to the other clients: the radio does not hear itself."""
         if len(self._batch):
             self._flush()
         self._batch.add(self._radio.ticks_ms, 0, _NO_MAC, frame, len(frame))

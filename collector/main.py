@@ -1,8 +1,8 @@
-"""Runs a board as a collector. There are three ways to connect it with the PC:
+"""Runs a board as a collector. There are three ways to connect it with the host:
 
 access point   the collector makes a WPA2 network, on the cluster's channel
 station        it joins a router's network: the router decides the channel, and the nodes follow
-serial         the USB cable, with `raftnow bridge` on the PC
+serial         the USB cable, with `raftnow bridge` on the host
 """
 
 import os

@@ -1,29 +1,29 @@
-"""The UDP protocol between the collector and a PC, version 4.
+"""The UDP protocol between the collector and a host, version 4.
 
 Every datagram begins with `RN`, a version and a kind. All numbers are little-endian.
 
 | kind | way | after the 4 bytes |
 |---|---|---|
-| FIND | PC -> everyone | cluster u16, name, 6 bytes 0: the cluster's collector answers with PROVE |
-| PROVE | collector -> PC | name, nonce, which the next signed datagram must contain |
-| SUBSCRIBE | PC -> collector | signed: 1 u8; every second, forgotten after 5 s, or by a 0 |
-| WELCOME | collector -> PC | name, number, ticks u32 ms, channel u8, the next nonce, tag |
-| FRAMES | collector -> PC | datagram sequence u32, then records |
-| SEND | PC -> collector | signed: one frame, 28..250 bytes, to put on the air |
-| REFUSED | collector -> PC | reason u8: why a SEND did not go on the air |
+| FIND | client -> everyone | cluster u16, name, 6 bytes 0: the cluster's collector answers with
+PROVE | | PROVE | collector -> client | name, nonce, which the next signed datagram must contain | |
+SUBSCRIBE | client -> collector | signed: 1 u8; every second, forgotten after 5 s, or by a 0 | |
+WELCOME | collector -> client | name, number, ticks u32 ms, channel u8, the next nonce, tag | |
+FRAMES | collector -> client | datagram sequence u32, then records | | SEND | client -> collector |
+signed: one frame, 28..250 bytes, to put on the air | | REFUSED | collector -> client | reason u8:
+why a SEND did not go on the air |
 
 A signed datagram has the client's name (4 bytes, random at each start), the nonce (8 bytes), a
 number u32 that grows, the content, and a tag: 8 bytes of an HMAC-SHA256 over everything before. The
 nonce is only for this name at this address, for 4 to 8 s. So the collector serves nobody without
-the key, and a recorded datagram has no effect. No answer is longer than its question until the PC
+the key, and a recorded datagram has no effect. No answer is longer than its question until the host
 has proved its address. So nobody can flood another computer with answers.
 
 `cluster` is the hash in the frames' header. If one subscriber sends a frame, the others get it,
 too, as a record: one of them may be a member.
 
 A record is ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram sequence
-means loss between collector and PC. The collector does not have the cluster's key, and cannot read
-the frames.
+means loss between collector and host. The collector does not have the cluster's key, and cannot
+read the frames.
 """
 
 from struct import pack, pack_into, unpack_from
@@ -65,7 +65,7 @@ FULL = const(5)
 WRONG_KEY = const(6)
 SUBSCRIBERS_MAX = const(4)
 REFUSED_TEXTS = {
-    NOT_SUBSCRIBED: "this PC is not subscribed: subscribe first",
+    NOT_SUBSCRIBED: "this client is not subscribed: subscribe first",
     TOO_FAST: "too many frames for the collector: slow down",
     BAD_LENGTH: "a frame has 28 to 250 bytes",
     RADIO_FAILED: "the collector's radio did not take the frame",
@@ -145,7 +145,7 @@ def read_refused(datagram):
 
 
 class Batch:
-    """Collects frames for the PC in one datagram.
+    """Collects frames for the host in one datagram.
 
     `add` returns False if the frame does not fit: then `take` the datagram, and add the frame
     again.

@@ -1,10 +1,10 @@
 """Sends datagrams over a serial line, between the text that the board prints.
 
-    7E | address of a client on the PC, 6 bytes | datagram | CRC-32, little-endian | 7E
+    7E | address of a client on the host, 6 bytes | datagram | CRC-32, little-endian | 7E
 
 An empty datagram stands for the one before: so a datagram for several clients is sent only once.
 7D, 7E, and bytes with a meaning for a terminal are escaped: 7D, then the byte with bit 5 flipped.
-Bytes between two 7E without a valid CRC are text. Board and PC both use this module.
+Bytes between two 7E without a valid CRC are text. Board and host both use this module.
 """
 
 import errno
@@ -45,8 +45,8 @@ def unwrap(piece):
 
 
 class SerialSocket:
-    """Looks like a UDP socket, but uses the board's console. On the PC, `raftnow bridge` passes the
-    datagrams on."""
+    """Looks like a UDP socket, but uses the board's console. On the host, `raftnow bridge` passes
+    the datagrams on."""
 
     def __init__(self):
         self.stream = sys.stdin

@@ -1,4 +1,4 @@
-"""Connects the collector with the PC by Wi-Fi. Wi-Fi and ESP-NOW share the radio and its
+"""Connects the collector with the host by Wi-Fi. Wi-Fi and ESP-NOW share the radio and its
 channel."""
 
 import network
@@ -21,13 +21,13 @@ class AccessPoint:
 
     def visit(self, channel):
         """Listen on `channel` for a moment. The network is off meanwhile: it would hold the channel
-        while a PC is connected."""
+        while a host is connected."""
         if self._wlan.active():
             self._wlan.active(False)
         self._radio.tune(channel)
 
     def settle(self, channel):
-        """Move the network to `channel`. PCs reconnect by themselves."""
+        """Move the network to `channel`. Hosts reconnect by themselves."""
         wlan, settings = self._wlan, self._settings
         wlan.active(False)
         wlan.active(True)

@@ -1,4 +1,4 @@
-"""The settings that only a collector has: how it reaches the PC, and how it finds the cluster."""
+"""The settings that only a collector has: how it reaches the host, and how it finds the cluster."""
 
 from binascii import unhexlify
 
@@ -13,8 +13,8 @@ LINKS = ("access point", "station", "serial")
 class Settings:
     """`link`: one of LINKS; `ssid`, `password`: of the network that it makes or joins; `clusters`:
     the hashes of the cluster's titles, oldest generation first; `discovery_key`: 32 bytes, for
-    finding the nodes and recognising PCs (raft.auth); `key_number`; `udp_host`, `udp_port`: where
-    it listens.
+    finding the nodes and recognising clients (raft.auth); `key_number`; `udp_host`, `udp_port`:
+    where it listens.
 
     Removes the settings that it knows from `values`. Raises ConfigError.
     """

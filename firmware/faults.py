@@ -1,8 +1,8 @@
-"""Fault injection: a PC makes a node lose frames, pause or restart, to test the cluster.
+"""Fault injection: a client makes a node lose frames, pause or restart, to test the cluster.
 
 Only nodes with `faults` in their config have this. `Faults` replaces the radio for the driver, and
-drops frames. Each fault ends when its time is over, even if the PC is gone, and a restart ends all.
-Frames about faults always get through, in both directions: a PC can always heal the node.
+drops frames. Each fault ends when its time is over, even if the client is gone, and a restart ends
+all. Frames about faults always get through, in both directions: a client can always heal the node.
 
 Data of a FAULT (raft.wire): amount u16, duration u16 in seconds, then ids of nodes.
 """
@@ -58,14 +58,14 @@ class Faults:
         self.frame = radio.frame
         self._mute = (0, 0)  # (percent, until ms)
         self._deaf = {}  # {id (NOBODY: all): (percent, until ms)}
-        self._next = None  # a function: pause or restart, once the PC has its answer
-        self._answered = False  # the PC has its answer
+        self._next = None  # a function: pause or restart, once the client has its answer
+        self._answered = False  # the client has its answer
 
     def __getattr__(self, name):
         return getattr(self._radio, name)
 
     def obey(self, raft, message):
-        """Begin the fault that the FAULT `message` asks for. Returns the outcome for the PC (of
+        """Begin the fault that the FAULT `message` asks for. Returns the outcome for the client (of
         raft.message)."""
         if len(message.data) < _HEAD:
             return admin.BAD_ORDER
@@ -96,7 +96,7 @@ class Faults:
 
     def _reboot(self):
         self._sleep_ms(_ANSWER_MS)
-        self._restart("a PC has asked for it")
+        self._restart("a client has asked for it")
 
     # The radio, for the driver.
 
@@ -114,7 +114,7 @@ class Faults:
 
     def _hears(self):
         kind, src = self.frame[1], self.frame[4]
-        if src >= codes.FIRST_PC and kind in (codes.FAULT, codes.HELLO):
+        if src >= codes.FIRST_CLIENT_ID and kind in (codes.FAULT, codes.HELLO):
             return True
         for member in (src, codes.NOBODY):
             if self._is_lost(self._deaf.get(member)):
@@ -124,7 +124,7 @@ class Faults:
     def send(self, frame):
         """As `Radio.send`. Frames that the node loses count as sent."""
         kind, dst = frame[1], frame[5]
-        if codes.FIRST_PC <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.OUTCOME):
+        if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.OUTCOME):
             self._answered = self._next is not None and kind == codes.OUTCOME
         elif self._is_lost(self._mute):
             return True

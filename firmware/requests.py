@@ -1,4 +1,4 @@
-"""Answers the requests of PCs: polls for the node's state, orders, and faults to inject."""
+"""Answers the requests of clients: polls for the node's state, orders, and faults to inject."""
 
 from raftnow.firmware import admin
 from raftnow.firmware.health import counts
@@ -51,14 +51,14 @@ class Requests:
         self._faults = faults
         self._store = store
         self._encode_counts = encode_counts
-        self._accepted = None  # the PC whose order was accepted last, and that order's number
+        self._accepted = None  # the client whose order was accepted last, and that order's number
 
     def on_order(self, message):
         """Handle an ORDER or a FAULT. ACCEPTED means that the change has begun. If that answer gets
-        lost, the PC asks again: the change does not begin twice."""
+        lost, the client asks again: the change does not begin twice."""
         asker = (message.src, message.incarnation, message.epoch, message.request)
         code = codes.ACCEPTED if asker == self._accepted else self._obey(message)
-        if message.src < codes.FIRST_PC:
+        if message.src < codes.FIRST_CLIENT_ID:
             return  # nodes expect no answer, and repeat the order if necessary
         if code == codes.ACCEPTED:
             self._accepted = asker
@@ -95,7 +95,7 @@ class Requests:
                         self._gateway.hear(message.src, message.member)
                 elif self._channels is None:
                     return admin.BAD_CHANGE
-                elif message.src < codes.FIRST_PC:
+                elif message.src < codes.FIRST_CLIENT_ID:
                     self._channels.move(message.member)
                 else:
                     self._channels.order(message.member)

@@ -20,7 +20,7 @@ from raftnow.raft import member_timers
 from raftnow.raft.message import (
     CONFIGURATION,
     COUNTER_LIMIT,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     LEADER,
     LEARNER,
     NOBODY,
@@ -113,7 +113,7 @@ def decode(data: bytes) -> Configuration:
     before = NOBODY
     for at in range(0, len(data) - _SIZE + 1, _SIZE):
         member, role, incarnation, chip = unpack_from("<BBHI", data, at)
-        if not before < member < FIRST_PC or role > VOTER or chip >= COUNTER_LIMIT:
+        if not before < member < FIRST_CLIENT_ID or role > VOTER or chip >= COUNTER_LIMIT:
             break
         members.append((member, incarnation, role, chip))
         before = member
@@ -183,8 +183,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     committed any more.
     """
     assert raft.role == LEADER
-    if not NOBODY < member < FIRST_PC:
-        raise ValueError("nodes have the ids 1 to %d, not %d" % (FIRST_PC - 1, member))
+    if not NOBODY < member < FIRST_CLIENT_ID:
+        raise ValueError("nodes have the ids 1 to %d, not %d" % (FIRST_CLIENT_ID - 1, member))
     if incarnation > _INCARNATION_MAX:
         raise ValueError("node %d was let in too often: give it another id" % member)
     if not may_change(raft):

@@ -55,7 +55,7 @@ _RECORD = const(20)  # without the outcomes
 
 
 def client_name(src: int, incarnation: int, epoch: int) -> bytes:
-    """7 bytes that name a client: a node or PC, since its last start."""
+    """7 bytes that name a client: a node or a host, since its last start."""
     name = bytearray(CLIENT_SIZE)
     pack_into("<BHI", name, 0, src, incarnation, epoch)
     return bytes(name)

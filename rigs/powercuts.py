@@ -368,7 +368,7 @@ def judge_run(make, seed):
 
 
 def run(seeds, first=1, tell=print):
-    """Judge `seeds` runs, from seed `first` on, on all cores of this PC. Returns a dict for JSON.
+    """Judge `seeds` runs, from seed `first` on, on all cores of this host. Returns a dict for JSON.
     Under `ring`, `lost` counts the nodes that lost something that was synced; `false` counts
     journals that reported damage after a mere power cut."""
     began = time.monotonic()

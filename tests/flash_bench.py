@@ -1,4 +1,4 @@
-"""Stand-ins for boards on a PC's USB, for `raftnow flash`: nothing on them, until it has run.
+"""Stand-ins for boards on a host's USB, for `raftnow flash`: nothing on them, until it has run.
 
 A board is a mock bootloader for the real esptool, and a virtual board with a serial port for the
 real mpremote. A chip starts what is in its flash; so when a session with the bootloader ends, the
@@ -224,7 +224,7 @@ def main():
     image = Path(os.environ[IMAGE]).read_bytes()
     flash.firmware_image = lambda official: images.Image(official.kind, image)
     flash._START_S = int(os.environ[PATIENCE])
-    # A busy PC starts virtual boards slowly: they are not to be reset while they do.
+    # A busy host starts virtual boards slowly: they are not to be reset while they do.
     serial._ATTEMPTS = (False, False, False)
     left = int(os.environ[KILL])
     if left:

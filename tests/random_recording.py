@@ -1,4 +1,4 @@
-"""Random frames and notes, as a PC may hear them, for tests of recordings and of the history."""
+"""Random frames and notes, as a host may hear them, for tests of recordings and of the history."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Runs the portable tests in MicroPython for a PC."""
+"""Runs the portable tests in MicroPython for a host."""
 
 import subprocess
 

@@ -1,7 +1,7 @@
 """Runs the portable tests in the official MicroPython for a chip.
 
-There, small integers end at 2**30, and ticks start again after that. In MicroPython for a PC, they
-do not."""
+There, small integers end at 2**30, and ticks start again after that. In MicroPython for a host,
+they do not."""
 
 import functools
 import json

@@ -24,7 +24,7 @@ from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.raft import membership, wire
 from raftnow.raft.auth import KeyRing, cluster_hash
 from raftnow.raft.database import Database, add_command, delete_command, set_command
-from raftnow.raft.message import COMMAND, COMMITTED, FIRST_PC, STATUS, VOTER, Message
+from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VOTER, Message
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.settings import Settings
@@ -340,7 +340,7 @@ def test_a_configuration_is_decoded_or_refused(data):
     assert found.encode() == data
 
 
-# A node, and a PC.
+# A node, and a client.
 
 
 @given(st.lists(some_frame(src=st.integers(0, 4), dst=st.sampled_from((1, 255))), max_size=30))
@@ -375,14 +375,14 @@ def test_a_nodes_memory_does_not_grow_with_what_it_hears():
     testbed[1].store.append = lambda record, sequence: None  # flash is not the heap's business
 
     def turn():
-        testbed.hears(1, *[frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_PC)], ms=5)
+        testbed.hears(1, *[frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)], ms=5)
         testbed.frames.clear()
 
     assert growth(turn, 150) < 150 * 20
 
 
 @pytest.mark.slow
-def test_a_pcs_memory_does_not_grow_with_what_it_hears():
+def test_a_clients_memory_does_not_grow_with_what_it_hears():
     client = Client(CLUSTER, KEY, Rng(1).bytes)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), KEY)
     now_ms = 0
@@ -401,7 +401,7 @@ def test_a_pcs_memory_does_not_grow_with_what_it_hears():
 
 @given(st.lists(nearly(some_datagram)))
 @SMALL
-def test_a_pc_survives_every_datagram(heard):
+def test_a_client_survives_every_datagram(heard):
     client = Client(CLUSTER, KEY, Rng(1).bytes)
     for at, data in enumerate(heard):
         client.datagram(data, 100 * at)
@@ -409,7 +409,7 @@ def test_a_pc_survives_every_datagram(heard):
     assert len(client.heard()) >= client.frames
 
 
-def test_a_wrong_configuration_does_not_stop_a_pc():
+def test_a_wrong_configuration_does_not_stop_a_client():
     """The members are read, and a STATUS comes with 20 wrong bytes: the client asks again."""
     client = Client(CLUSTER, KEY, Rng(1).bytes)
     client._handshake.refuses = lambda message, now_ms: None

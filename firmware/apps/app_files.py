@@ -193,7 +193,7 @@ def load(files, number):
 def mount(files, number):
     """Make the modules of app `number` importable. Returns their names, the one with `main`
     first."""
-    import vfs  # not on a PC
+    import vfs  # not on a host
 
     folder = AppFileSystem(load(files, number))
     vfs.mount(folder, _FOLDER)

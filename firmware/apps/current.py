@@ -9,7 +9,7 @@ has all pieces (firmware.apps.deploy). The runner of apps reads `runs`, and repo
                                          app before
 
 A patch (firmware.apps.patches) arrives in the same way. A node uses it after its next restart.
-A PC orders that for one node after another.
+A client orders that for one node after another.
 """
 
 from struct import pack
@@ -30,7 +30,7 @@ _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
 _REPORTS = const(30)
 _ANSWER_MS = const(100)
-_TRIAL_MS = const(30_000)  # a PC waits longer than this for a node to come back
+_TRIAL_MS = const(30_000)  # a client waits longer than this for a node to come back
 
 
 class AppManager:
@@ -135,7 +135,7 @@ class AppManager:
             self.failed("")
 
     def failed(self, text):
-        """The app has failed with the error `text`. Tells everybody now, and each PC that asks
+        """The app has failed with the error `text`. Tells everybody now, and each client that asks
         later. Cuts `text` to fit into a frame. Empty: the error is over."""
         self._error = text.replace("\n", " ").encode()[:FREE_IN_STATUS]
         now_ms = self._replica.now_ms()
@@ -224,7 +224,8 @@ class AppManager:
 
         if patches.installed != number:
             self._restart_with = number
-            self._restart_ms = self._replica.now_ms() + _ANSWER_MS  # first, the PC gets its answer
+            # first, the client gets its answer
+            self._restart_ms = self._replica.now_ms() + _ANSWER_MS
 
     def _judge_patch(self, now_ms):
         """The patch is used for the first time. If this node finds no leader with it, it restarts

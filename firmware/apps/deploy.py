@@ -1,15 +1,15 @@
 """Gets an app to all nodes by radio, in pieces.
 
-The PC (`raftnow app push`) broadcasts each piece once. Then it asks the nodes which pieces they
+The client (`raftnow app push`) broadcasts each piece once. Then it asks the nodes which pieces they
 miss, and repeats those. At last it orders the leader to run the app on all nodes
 (firmware.apps.current). A node that was off meanwhile asks the other nodes for the pieces:
 
-    PC                     node                   node that was off          node
+    client                 node                   node that was off          node
      | ------ PIECE -------> |                     | -- POLL for a piece ----> |
      | --- POLL: missing? -> |                     | <------ PIECE ----------- |  for all
      | ---- ORDER: run ----> |  leader
 
-A node accepts only pieces of the app that it wants. Only a PC can make it want another one.
+A node accepts only pieces of the app that it wants. Only a client can make it want another one.
 This module is loaded when it is first needed.
 """
 
@@ -28,7 +28,7 @@ _ANSWER_MS = const(100)
 _RARELY_MS = const(5000)  # between two questions if nobody answers
 _TRIES = const(3)  # questions to one node, then another one is asked
 _TRIES_MAX = const(60)  # after this many questions without an answer, ask rarely
-_PUSH_MS = const(3000)  # a PC that has sent nothing for this time has given up
+_PUSH_MS = const(3000)  # a client that has sent nothing for this time has given up
 
 
 class Deployment:
@@ -52,7 +52,7 @@ class Deployment:
         self._download = None  # the app_files.Download of that app
         self._check = None  # checks the download when it is complete
         self._free_kb = 0  # free KB if that was too little for an app, else 0
-        self._pushed_ms = -_PUSH_MS  # when a PC last sent a piece
+        self._pushed_ms = -_PUSH_MS  # when a client last sent a piece
         self._due_ms = 0  # when to ask for the next piece
         self._tries = 0  # questions since a node has last answered
         self._place = 0  # which node to ask
@@ -91,9 +91,9 @@ class Deployment:
         if self._check is not None:
             return
         if number != self._wanted:
-            # While one PC sends an app, another PC has to wait.
+            # While one client sends an app, another client has to wait.
             is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
-            if is_busy or message.src < codes.FIRST_PC:
+            if is_busy or message.src < codes.FIRST_CLIENT_ID:
                 return
             self._want(number)
             self._on_push()
@@ -112,7 +112,7 @@ class Deployment:
                 self._tries = 0
                 # At a random time, so that nodes that lack the same piece do not ask together.
                 self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
-                if message.src >= codes.FIRST_PC:
+                if message.src >= codes.FIRST_CLIENT_ID:
                     self._pushed_ms = now_ms
             if self._download.take(message.offset, message.data):
                 self._check = self._download.check()
@@ -134,8 +134,8 @@ class Deployment:
         """Delete apps that are not needed any more.
 
         These stay: the one that runs, those that the cluster may run or return to, and the one that
-        was wanted last, as its PC may not have ordered it yet. All stay while this node does not
-        know what the cluster runs."""
+        was wanted last, as its client may not have ordered it yet. All stay while this node does
+        not know what the cluster runs."""
         if not self._raft.is_current():
             return
         kept = self._complete[-1:] + [self._running()] + list(self._raft.sessions.shared)
@@ -187,7 +187,7 @@ class Deployment:
         little for it, else 0)."""
         missing = b"" if self.holds(self._wanted) else _ALL_MISSING
         if self._check is not None:
-            missing = _FIRST_MISSING  # the PC is to ask again
+            missing = _FIRST_MISSING  # the client is to ask again
         elif self._download is not None:
             missing = self._download.missing()
         return self._wanted, missing, self._free_kb

@@ -58,5 +58,5 @@ def install(number):
 
 
 def status():
-    """What a PC is told: the number of the installed patch (u32), then the source hashes."""
+    """What a client is told: the number of the installed patch (u32), then the source hashes."""
     return installed.to_bytes(4, "little") + HASHES

@@ -297,7 +297,7 @@ class BrokerConnection:
             return None
         if level(key) != name:
             return None
-        if part == "node" and isinstance(key, int) and 0 < key < codes.FIRST_PC:
+        if part == "node" and isinstance(key, int) and 0 < key < codes.FIRST_CLIENT_ID:
             return None if key in self._members() else (key, None)
         value = self._value(key)
         if part != "database" or value is not None and text == str(value):

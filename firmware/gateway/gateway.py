@@ -1,5 +1,5 @@
 """One node at a time connects the cluster with the MQTT broker ("serves" it), so that Home
-Assistant needs no PC.
+Assistant needs no host.
 
 The leader names that node in the numbers that all nodes share (raft.sessions). It names another
 one if the node is silent, or cannot serve:

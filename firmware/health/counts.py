@@ -1,6 +1,6 @@
 """What a node has counted since its start: its frames, and the wear of its flash.
 
-A PC polls for one of the two. The answer is a u32 for each number, in the order of these names.
+A client polls for one of the two. The answer is a u32 for each number, in the order of these names.
 """
 
 from struct import pack_into, unpack_from

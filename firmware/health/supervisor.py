@@ -77,7 +77,7 @@ def run(start):
     except BaseException as error:
         _crash(error)
         why = "stopped from the keyboard after a crash"
-    # A PC that wants the prompt may send Ctrl-C twice: ignore the second one.
+    # A host that wants the prompt may send Ctrl-C twice: ignore the second one.
     micropython.kbd_intr(-1)
     get_crashes().ended()
     _leave_watchdog(_DAY_MS)

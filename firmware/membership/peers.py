@@ -12,7 +12,7 @@ has heard, and may ask their senders to answer.
 
 Nobody can echo a frame before it was sent. So the stranger's clock is at most 6630 ahead of ours,
 and that limits the age of everything that it sends. A frame is accepted if it is newer than the
-last one, and at most `late_ms` old: 2 s if a PC has sent it or receives it.
+last one, and at most `late_ms` old: 2 s if a client has sent it or receives it.
 
 A node may hear a peer that cannot hear it. Its questions then stay unanswered, so it asks other
 nodes to repeat them. The peer's answer echoes such a witness, whose clock the node knows: that
@@ -35,8 +35,8 @@ from raftnow.raft.message import const
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
 _ECHOES_MAX = const(23)  # as many as fit into a HELLO
-_CAPACITY = const(28)  # 20 nodes and 8 PCs
-_PC_LATE_MS = const(2000)  # between a PC and a node, there may be a slow network
+_CAPACITY = const(28)  # 20 nodes and 8 clients
+_CLIENT_LATE_MS = const(2000)  # between a client and a node, there may be a slow network
 _VERIFIED_MS = const(600_000)  # then crystals that differ by 100 ppm are 60 ms apart
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # between two HELLOs
@@ -154,8 +154,8 @@ class Peers:
         return None
 
     def _late(self, message):
-        is_far = message.src >= codes.FIRST_PC or self._codec.src >= codes.FIRST_PC
-        return _PC_LATE_MS if is_far else self._late_ms
+        is_far = message.src >= codes.FIRST_CLIENT_ID or self._codec.src >= codes.FIRST_CLIENT_ID
+        return _CLIENT_LATE_MS if is_far else self._late_ms
 
     def _accept(self, message, peer: list, clock_ms: int) -> bool:
         """Accept `message`, a new frame of `peer`, if it is fresh; return whether it is."""
@@ -173,7 +173,7 @@ class Peers:
 
     def _forget(self, sender: int, clock_ms: int) -> None:
         """Forget a peer. The HELLOs that were accepted from it must not verify it again."""
-        accepted_ms = min(clock_ms, _newest_sent_ms(self._verified.pop(sender)) + _PC_LATE_MS)
+        accepted_ms = min(clock_ms, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_LATE_MS)
         self._forgotten_seq = max(self._forgotten_seq, accepted_ms)
 
     # Verification.
@@ -253,7 +253,7 @@ class Peers:
     def _echo(self, message, now_ms: int, asks: bool, is_exempt: bool) -> None:
         self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
         # Nodes that were all asked do not answer together. A single answer is not delayed.
-        is_one_of_many = message.dst == codes.EVERYONE and self._codec.src < codes.FIRST_PC
+        is_one_of_many = message.dst == codes.EVERYONE and self._codec.src < codes.FIRST_CLIENT_ID
         self._schedule(now_ms, is_exempt, _JITTER_MS if is_one_of_many else 0)
 
     def _add_echo(self, src: int, epoch: int, seq: int, asks: bool, is_exempt: bool) -> None:
@@ -303,7 +303,7 @@ class Peers:
         )
         if len(echoes) == 1:
             one = hello.data[0]
-            if one >= codes.FIRST_PC or self._codec.src >= codes.FIRST_PC:
+            if one >= codes.FIRST_CLIENT_ID or self._codec.src >= codes.FIRST_CLIENT_ID:
                 hello.dst = one  # other nodes need not listen to it
         self._said_seq = self._codec.clock(now_ms)
         self._greets = self._is_exempt = False

@@ -102,7 +102,7 @@ class Probe:
         self._codec.cluster = cluster
         message = self._message
         reason = self._codec.decode(self._radio.frame, length, message)
-        if reason is not None or message.src >= codes.FIRST_PC:
+        if reason is not None or message.src >= codes.FIRST_CLIENT_ID:
             return _NOTHING
         if message.type == codes.HELLO and message.state != codes.JOINED:
             return _NOTHING  # it asks, as we do

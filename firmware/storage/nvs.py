@@ -10,7 +10,7 @@ class Numbers:
     """Numbers by name, of at most 15 characters. Raises OSError if NVS cannot be opened."""
 
     def __init__(self):
-        import esp32  # not on a PC
+        import esp32  # not on a host
 
         self._nvs = esp32.NVS("raftnow")
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 AIRTIME_SHARE = 0.1
 ASK_EVERY = 4  # pieces, before one node is asked how much it has
-TURN_MS = 500  # how long to wait while another PC sends an app
+TURN_MS = 500  # how long to wait while another client sends an app
 ROUNDS_MAX = 200  # how often missing pieces are sent again: a bad radio needs far fewer
 TRIES = 3  # to get an answer from a majority: the radio may be busy for a while
 
@@ -139,7 +139,7 @@ class Push:
                 if reading.reason:
                     self.silent.append(node)
                 else:
-                    self._count -= 1  # a PC in the place of a node runs no apps
+                    self._count -= 1  # a client in the place of a node runs no apps
                 continue
             # The first piece says which app comes. The node may have the other pieces already.
             missing = running.missing if running.coming == self._number else {0}

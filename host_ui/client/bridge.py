@@ -1,4 +1,4 @@
-"""`raftnow bridge`: connects a collector on a serial port to a UDP port of this PC.
+"""`raftnow bridge`: connects a collector on a serial port to a UDP port of this host.
 
 Each datagram goes over the serial line unchanged, with the address of its client
 (collector/serial.py).

@@ -1,13 +1,13 @@
-"""A PC as a client of the cluster: it hears the nodes, reads from them and sends commands.
+"""A client of the cluster: it hears the nodes, reads from them and sends commands.
 
 Sans-IO, as the core: no socket and no clock. `datagram` and `tick` take the datagrams of the
 collector, and the time in ms. `outgoing` returns the datagrams to send, `heard` the frames that
 were heard, and `finished` the commands that have an outcome. `host_ui/client/link.py` has the
 socket.
 
-A PC holds the cluster's key, but it is not a member: it never votes, and no node waits for it. It
-draws a random id from 0xE0 to 0xFE, and a random incarnation. If it hears another PC with the same
-id, it draws a new one.
+A client holds the cluster's key, but it is not a member: it never votes, and no node waits for it.
+It draws a random id from 0xE0 to 0xFE, and a random incarnation. If it hears another client with
+the same id, it draws a new one.
 
 requests.py   one command or read, and its outcome
 commands.py   sends changes and orders until their outcome is known
@@ -37,7 +37,7 @@ from raftnow.raft.message import (
     DISCOVER,
     EPOCH_LIMIT,
     EVERYONE,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     LINEARIZABLE,
     NOBODY,
     OUTCOME,
@@ -45,7 +45,7 @@ from raftnow.raft.message import (
     STATUS,
     Message,
 )
-from raftnow.raft.names import LAST_PC
+from raftnow.raft.names import LAST_CLIENT_ID
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
 
 COLLECTOR_SILENT_MS = 5000
@@ -91,7 +91,8 @@ def in_clear(keys, frame):
 
 
 class Client:
-    """This PC, in the cluster with that name and `key` (bytes); `random_bytes(n)`: as os.urandom.
+    """This client, in the cluster with that name and `key` (bytes); `random_bytes(n)`: as
+    os.urandom.
 
     Raises ValueError if the key is shorter than 16 or longer than 64 bytes.
     """
@@ -99,7 +100,8 @@ class Client:
     def __init__(self, cluster: str, key: bytes, random_bytes: Callable[[int], bytes]):
         self._random_bytes = random_bytes
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
-        # A session belongs to an id, incarnation and epoch: no other PC may have the same three.
+        # A session belongs to an id, incarnation and epoch: no other client may have the same
+        # three.
         epoch = 1 + self._draw_number() % (EPOCH_LIMIT // 2)
         self.codec = Codec(
             cluster_hash(cluster), KeyRing(key), self._draw_id(()), incarnation, epoch
@@ -125,7 +127,7 @@ class Client:
         if key == self._key:
             return
         self._key = key
-        # Nodes say how often the key was changed. This PC only knows the newest one.
+        # Nodes say how often the key was changed. This client only knows the newest one.
         self.codec.keys = KeyRing(key)
         for key_number in range(1, _KEY_NUMBERS):
             self.codec.keys.add(key_number, key)
@@ -274,7 +276,7 @@ class Client:
         return max(heard, key=lambda node: heard[node], default=command.node)
 
     def _draw_id(self, taken):
-        free = [i for i in range(FIRST_PC, LAST_PC + 1) if i not in taken]
+        free = [i for i in range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1) if i not in taken]
         return free[int.from_bytes(self._random_bytes(2), "little") % len(free)]
 
     def _draw_number(self):
@@ -304,7 +306,7 @@ class Client:
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         if not any(mac):
-            rssi = mac = None  # a frame of another PC, which the collector itself has sent
+            rssi = mac = None  # a frame of another client, which the collector itself has sent
         heard = HeardFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
         message, reason = heard.message, heard.reason
         self._heard.append(heard)
@@ -316,7 +318,7 @@ class Client:
             self._change_id(now_ms)
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
             return  # nodes that look for their cluster say it, and may have an old key
-        if message.src < FIRST_PC:
+        if message.src < FIRST_CLIENT_ID:
             # Nodes only read frames with the key that they have themselves.
             self.codec.keys.key_number = frame[0] % _KEY_NUMBERS
         sender = message.sender, message.epoch, message.term
@@ -326,7 +328,7 @@ class Client:
         if heard.reason is not None:
             heard.message = None
             return
-        if message.src >= FIRST_PC:
+        if message.src >= FIRST_CLIENT_ID:
             return
         self.other_versions.pop(message.src, None)
         seen = self._reads.heard(message, now_ms)
@@ -352,6 +354,6 @@ class Client:
                     self._commands.outcome(message, now_ms)
 
     def _change_id(self, now_ms):
-        """Another PC has our id: draw a new one."""
+        """Another client has our id: draw a new one."""
         self.codec.src = self._draw_id((self.id,))
         self._commands.change_id(now_ms)

@@ -62,14 +62,14 @@ class Cluster:
     host: str = "127.0.0.1"  # address of the collector; "": look for it
     port: int = PORT
     generation: int = 1  # counts how often the cluster was started from scratch (raft.auth.title)
-    faults: bool = False  # True: a PC may cause faults on its boards
+    faults: bool = False  # True: a host may cause faults on its boards
     key_number: int = 0  # counts the changes of the key, modulo 16
     next_key: bytes = b""  # only while the key is being changed (tools.boards.rekey)
     settings: dict = field(default_factory=dict)  # further settings of all boards
     # Wi-Fi and MQTT broker (firmware.gateway.gateway.Settings)
     gateway: dict = field(default_factory=dict)
     boards: list[BoardEntry] = field(default_factory=list)  # that were flashed
-    link: str = LINKS[0]  # how the collector reaches the PC
+    link: str = LINKS[0]  # how the collector reaches the host
     ssid: str = ""  # of the Wi-Fi that the collector opens or joins
     password: str | None = None  # of that Wi-Fi; "": none
     path: pathlib.Path | None = field(default=None, compare=False)  # of the cluster file

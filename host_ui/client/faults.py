@@ -26,7 +26,7 @@ from raftnow.firmware.faults import (
     STEP_DOWN,
     TIME_OUT,
 )
-from raftnow.raft.message import FIRST_PC
+from raftnow.raft.message import FIRST_CLIENT_ID
 
 LASTS_S = 60
 PAUSE_MS = 2000
@@ -88,9 +88,9 @@ class Fault:
             return "there is no such fault, only %s" % ", ".join(KINDS)
         nodes = self.nodes
         for node in nodes:
-            if not 0 < node < FIRST_PC:
+            if not 0 < node < FIRST_CLIENT_ID:
                 what = "there is no node %d, only 1 to %d; a time has a unit, like 500 ms"
-                return what % (node, FIRST_PC - 1)
+                return what % (node, FIRST_CLIENT_ID - 1)
         if len(set(nodes)) != len(nodes):
             return "name each node only once"
         wanted = {"cut": 2, "heal": len(self.groups), "partition": max(2, len(self.groups))}

@@ -1,4 +1,4 @@
-"""Protects a PC against recorded frames, with the same HELLO frames as nodes
+"""Protects a client against recorded frames, with the same HELLO frames as nodes
 (firmware.membership.peers)."""
 
 from collections.abc import Callable
@@ -10,8 +10,8 @@ from raftnow.raft.wire import Codec
 
 
 class Handshake:
-    """`codec`: the PC's own. `send(message, now_ms)` sends a frame. `introduced(node, epoch,
-    now_ms)` is called when node `node`, in that epoch, has come to know this PC."""
+    """`codec`: the client's own. `send(message, now_ms)` sends a frame. `introduced(node, epoch,
+    now_ms)` is called when node `node`, in that epoch, has come to know this client."""
 
     def __init__(
         self,

@@ -41,7 +41,7 @@ TICKS_MAX = 0x3FFFFFFF  # the largest value of the collector's clock; then it be
 NEAR = ("127.0.0.1", "192.168.4.1", "255.255.255.255")
 FIND_EVERY_MS = 300
 FILE_EVERY_MS = 1000
-AWAY_MS = 1000  # after a longer gap, this PC was busy or slept: the collector is not to blame
+AWAY_MS = 1000  # after a longer gap, this host was busy or slept: the collector is not to blame
 NODES_SPEAK_MS = 1500  # every node in range is heard within this time
 # Clocks that go on while the computer sleeps: on Linux the first one, on macOS the second one.
 _CLOCKS = ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
@@ -65,7 +65,7 @@ _CLOCK = _best_clock()
 
 
 def clock_ms():
-    """Milliseconds that never go back. They go on while this PC sleeps, so that an old request is
+    """Milliseconds that never go back. They go on while this host sleeps, so that an old request is
     not sent hours later."""
     if _CLOCK is None:
         return time.monotonic_ns() // 1_000_000
@@ -74,7 +74,7 @@ def clock_ms():
 
 def _date_back(heard, since_ms):
     """Frames may have waited for us, since `since_ms` at the longest. Give them the time at which
-    the collector heard them: else a busy PC would believe that the nodes were silent."""
+    the collector heard them: else a busy host would believe that the nodes were silent."""
     newest = next((one for one in reversed(heard) if one.ticks_ms is not None), None)
     for one in heard:
         if newest is not None and one.ticks_ms is not None:
@@ -240,12 +240,12 @@ class Link:
         if not self.host:
             return (
                 "no collector of this cluster answers at port %d:"
-                " does it have power, and is this PC in its network?" % self.port
+                " does it have power, and is this host in its network?" % self.port
             )
         where = "%s port %d" % (self.host, self.port)
         if self.refused:
             return "nobody listens on %s: is the collector running there?" % where
-        text = "nothing heard from the collector at %s for %d s: is this PC in its network?"
+        text = "nothing heard from the collector at %s for %d s: is this host in its network?"
         return text % (where, since_ms // 1000)
 
     def run(self, until, timeout_s):
@@ -267,7 +267,7 @@ class Link:
             select.select([self._socket], [], [], min(TICK_S, left_s))
 
     def _passed_s(self):
-        """Seconds that have passed, without those in which this PC slept or the nodes stood
+        """Seconds that have passed, without those in which this host slept or the nodes stood
         still."""
         return time.monotonic() - self._clock.behind_ms() / 1000
 
@@ -307,7 +307,7 @@ class Link:
         return "no node answers: do they have power, and are they on the collector's channel?"
 
     def obstacle(self):
-        """What keeps this PC from hearing a cluster that may work well, and what to do; or ""."""
+        """What keeps this host from hearing a cluster that may work well, and what to do; or ""."""
         client = self.client
         silence = client.subscription.denied or self.silence()
         if silence or not self._is_quiet():

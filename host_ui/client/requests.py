@@ -1,11 +1,11 @@
-"""The requests of a PC to the cluster, and how far each one is."""
+"""The requests of a client to the cluster, and how far each one is."""
 
 from dataclasses import dataclass, field
 from typing import TypeVar
 
 from raftnow.firmware.admin import DATABASE, NOT_NOW
 from raftnow.firmware.admin_names import ORDER_TEXTS
-from raftnow.raft.message import FIRST_PC, LINEARIZABLE, NO_LEADER
+from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
 
 SENT = "sent"
 IN_LOG = "accepted"
@@ -18,8 +18,8 @@ _FINAL = (DONE, REFUSED, UNSURE)
 
 def check_node(node: int) -> None:
     """Raises ValueError, with a sentence for the user, if `node` cannot be the id of a node."""
-    if not 1 <= node < FIRST_PC:
-        raise ValueError("node %d is outside 1..%d" % (node, FIRST_PC - 1))
+    if not 1 <= node < FIRST_CLIENT_ID:
+        raise ValueError("node %d is outside 1..%d" % (node, FIRST_CLIENT_ID - 1))
 
 
 @dataclass(slots=True, eq=False)

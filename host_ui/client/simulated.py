@@ -4,8 +4,8 @@ There are two more kinds of datagrams than in `collector.protocol`. Both are sig
 
 | kind | way | content |
 |---|---|---|
-| ACT | PC -> nodes | what to do, such as `["kill", 3, 10]` |
-| STATE | nodes -> PC | a `State`: when it changes, and every 200 ms |
+| ACT | host -> nodes | what to do, such as `["kill", 3, 10]` |
+| STATE | nodes -> host | a `State`: when it changes, and every 200 ms |
 
 The collector of simulated nodes, tools/demo/collector.py, takes an ACT and does it.
 """

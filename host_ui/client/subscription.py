@@ -1,4 +1,4 @@
-"""Keeps this PC subscribed to a collector, which sends it all frames (collector.protocol)."""
+"""Keeps this host subscribed to a collector, which sends it all frames (collector.protocol)."""
 
 from raftnow.collector import protocol
 from raftnow.host_ui.client import simulated
@@ -72,7 +72,7 @@ class Subscription:
         elif kind == protocol.PROVE and self.challenged(datagram):
             self._due_ms = now_ms
             if self.heard_ms is not None:
-                self.heard_ms = now_ms  # it forgot us while this PC slept
+                self.heard_ms = now_ms  # it forgot us while this host slept
         return []
 
     def _count_gap(self, sequence):

@@ -13,7 +13,7 @@ from raftnow.raft.message import (
     APPEND,
     CATCH_UP,
     EVERYONE,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     GRANTED,
     HELLO,
     NOBODY,
@@ -43,8 +43,8 @@ def member_name(member: int) -> str:
     """A sender or receiver in words."""
     if member == EVERYONE:
         return "all"
-    if member >= FIRST_PC:
-        return "PC %d" % member
+    if member >= FIRST_CLIENT_ID:
+        return "client %d" % member
     return "nobody" if member == NOBODY else str(member)
 
 
@@ -157,7 +157,7 @@ def _said(message, name):
     if name == "type":
         return "%d  %s" % (value, TYPE_NAMES[value])
     if name in ("src", "dst", "vote", "leader", "member"):
-        return "%d  %s" % (value, member_name(value)) if value >= FIRST_PC else str(value)
+        return "%d  %s" % (value, member_name(value)) if value >= FIRST_CLIENT_ID else str(value)
     if name == "role" and value < len(ROLE_NAMES):
         return "%d  %s" % (value, ROLE_NAMES[value])
     if name == "code":

@@ -42,7 +42,7 @@ class NodeState:
     seq: int | None = None
     count: int = 0  # how many frames it has sent, modulo 256
     frames: int = 0
-    missed: int = 0  # frames that it has sent and this PC has not heard
+    missed: int = 0  # frames that it has sent and this host has not heard
     wear: dict[str, int] | None = None  # how worn its flash is: firmware.health.counts
     app: str | None = None  # the file that runs; empty: none
     complaint: str | None = None  # what is wrong with the app; empty: nothing

@@ -1,11 +1,11 @@
-"""Recordings: a file with all frames that a PC heard, to show everything again later.
+"""Recordings: a file with all frames that a host heard, to show everything again later.
 
 A file has lines of JSON. In the first one, `cluster` is the hash of the cluster's name. `wall_ms`
 plus a time in the recording is Unix time:
 
     {"raftnow": "recording 2", "cluster": 34463, "wall_ms": 1700000000000}
 
-Each other line is a frame, with the fields of a `HeardFrame`, or a note of this PC:
+Each other line is a frame, with the fields of a `HeardFrame`, or a note of this host:
 
     {"at_ms": 5000, "frame": "2001...", "rssi": -61, "mac": "020000000007"}
     {"at_ms": 5010, "frame": "2001...", "ours": true}
@@ -44,7 +44,7 @@ class RecordingError(UserError):
 
 @dataclass(slots=True, frozen=True)
 class Note:
-    """A note of this PC among the events."""
+    """A note of this host among the events."""
 
     at_ms: int
     node: int | None

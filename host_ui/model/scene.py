@@ -105,7 +105,7 @@ class SceneBuilder:
         return Scene(nodes, self.groups, model.leader(), waits)
 
     def _look_for_faults(self, model, parts):
-        """Find the nodes that are split off or have no power. Faults that this PC has caused are
+        """Find the nodes that are split off or have no power. Faults that this host has caused are
         known at once. Others show when nodes follow different leaders."""
         now_ms = self._now_ms
         faults = active_faults(model, now_ms)

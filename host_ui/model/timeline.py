@@ -153,7 +153,7 @@ class Live(History):
             self._take(heard)
 
     def note(self, at_ms: int, node: int | None, text: str) -> None:
-        """Add a note of this PC."""
+        """Add a note of this host."""
         self._take(Note(at_ms, node, text))
 
     def tick(self, now_ms: int) -> None:

@@ -39,7 +39,7 @@ from raftnow.raft.message import (
     CATCH_UP,
     COMMITTED,
     DISCOVER,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     GRANTED,
     LEADER,
     NOBODY,
@@ -75,7 +75,7 @@ class Judge:
     # index: (term of the entry, lowest term in which it is known to be committed)
     committed: dict[int, tuple[int, int, Source]] = field(default_factory=dict)
     states: dict[int, tuple[int, Source]] = field(default_factory=dict)  # applied index: digest
-    # (PC, request): the highest index that clients knew when the read began
+    # (client, request): the highest index that clients knew when the read began
     reads: dict[tuple[int, int], tuple[int, Source]] = field(default_factory=dict)
     confirmed: tuple[int, Source] | None = None  # the highest index that a client knows
     terms: dict[int, tuple[int, Source]] = field(default_factory=dict)  # node: its last term
@@ -95,7 +95,7 @@ class Judge:
         source = Source(heard.at_ms, *place, message.type, message.count)
         self.now_ms = heard.at_ms
         before = self.alarm_count
-        if message.src >= FIRST_PC:
+        if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == DATABASE:
                 # A repeated read keeps its number: what counts is what was known the first time.
                 self.reads.setdefault((message.src, message.request), self.confirmed or (0, source))
@@ -178,7 +178,7 @@ class Judge:
             self._confirm(message.applied_index, source)
 
     def _outcome(self, message, source):
-        if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_PC:
+        if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_CLIENT_ID:
             return
         index, term = message.index, message.entry_term
         known = self.committed.get(index)

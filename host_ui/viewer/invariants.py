@@ -59,5 +59,5 @@ class Promises(Banner):
         for name, promise in PROPERTIES.items():
             sign, text = "✘" if name in judge.broken else "✔", judge.broken.get(name, promise)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
-        heard = f"This PC has checked {judge.frames} frames, and missed {judge.missed}."
+        heard = f"This host has checked {judge.frames} frames, and missed {judge.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{heard}</p>"

@@ -12,7 +12,7 @@ from PyQt6.QtGui import QColor, QPainter, QPen, QPolygonF
 
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.viewer import theme
-from raftnow.raft.message import ACK, APPEND, FIRST_PC
+from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID
 
 MOVING_MS = 450  # a frame is on the air for about a millisecond
 MARKS_MAX = 600  # the newest, if there are too many
@@ -82,15 +82,15 @@ class MovingMarks:
                 self._marks.extend((mark, node) for node in targets if node != mark.src)
 
     def at(
-        self, now_ms: float, points: dict[int, QPointF], pc: QPointF, edge: float
+        self, now_ms: float, points: dict[int, QPointF], host: QPointF, edge: float
     ) -> Iterator[tuple[Mark, QPointF, float]]:
         """Yield (mark, place, opacity from 0 to 1) of each mark. `points`: the middle of each
         node; marks start and end `edge` px away from it."""
         while self._marks and now_ms - self._marks[0][0].at_ms >= MOVING_MS:
             self._marks.popleft()
         for mark, target in self._marks:
-            one = pc if mark.src >= FIRST_PC else points.get(mark.src)
-            other = pc if target >= FIRST_PC else points.get(target)
+            one = host if mark.src >= FIRST_CLIENT_ID else points.get(mark.src)
+            other = host if target >= FIRST_CLIENT_ID else points.get(target)
             done = (now_ms - mark.at_ms) / MOVING_MS
             if one is None or other is None or not 0 <= done < 1:
                 continue

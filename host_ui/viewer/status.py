@@ -1,4 +1,4 @@
-"""Finds problems between the nodes and this PC, and of their apps. No Qt."""
+"""Finds problems between the nodes and this host, and of their apps. No Qt."""
 
 from collections import deque
 
@@ -11,7 +11,7 @@ LOSS_S, LOSS_MAX = 5, 0.2  # share of frames that may be lost within LOSS_S
 
 
 class Status:
-    """Watches `link`. Call `tick` regularly. `simulated`: true if the nodes run on this PC."""
+    """Watches `link`. Call `tick` regularly. `simulated`: true if the nodes run on this host."""
 
     def __init__(self, link: Link, simulated=None):
         self._link = link
@@ -40,16 +40,18 @@ class Status:
             return unheard[0].upper() + unheard[1:]
         if client.other_versions:
             spoken = [f"node {n} speaks version {v}" for n, v in client.other_versions.items()]
-            return f"{', '.join(spoken)} of the protocol, this PC {VERSION}: update the older one."
+            return (
+                f"{', '.join(spoken)} of the protocol, this host {VERSION}: update the older one."
+            )
         first, last = self._counts[0], self._counts[-1]
         sent, missed, datagrams, refused = (b - a for a, b in zip(first, last, strict=True))
         if refused:
-            return f"The collector refused frames of this PC: {client.subscription.refusal}"
+            return f"The collector refused frames of this host: {client.subscription.refusal}"
         if len(self._counts) > LOSS_S and missed > LOSS_MAX * max(1, sent):
             what = f"{100 * missed / sent:.0f} % of the nodes' frames are lost. "
             if self._simulated:
-                return what + "This PC is too busy for so many nodes: close other programs."
+                return what + "This host is too busy for so many nodes: close other programs."
             if datagrams:
-                return what + "The network between the collector and this PC loses them."
+                return what + "The network between the collector and this host loses them."
             return what + "Move the collector closer to the nodes."
         return self._complaint

@@ -191,7 +191,7 @@ FACTS = (
         "How well the node receives the leader: -40 dBm is very good, -85 dBm is very weak.",
         lambda b: b.leader_rssi,
     ),
-    ("lost, %", "How many of the node's frames did not reach this PC.", _loss),
+    ("lost, %", "How many of the node's frames did not reach this host.", _loss),
     ("memory, KiB", "Free memory of the node.", lambda b: b.heap and b.heap // 1024),
     ("flash, years", "How long the flash will last if the node writes as much as now.", _flash),
     ("running for", "Time since the node started, h:mm:ss.", _up),

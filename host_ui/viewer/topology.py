@@ -163,7 +163,7 @@ class Picture(QWidget):
         if self.groups:
             self._paint_split(painter)
         if model.nodes:
-            self._paint_pc(painter)
+            self._paint_host(painter)
             self._paint_legend(painter)
         for mark, place, left in self._moving_marks():
             painter.setOpacity(left)
@@ -215,13 +215,13 @@ class Picture(QWidget):
             top = QPointF((number + 0.5) * wide, 30)
             self._text(painter, text, top, 1, look.text, centred=True, bold=True)
 
-    def _paint_pc(self, painter) -> None:
+    def _paint_host(self, painter) -> None:
         middle = self._middle()
         painter.setPen(QPen(QColor(look.dim), 1.6))
         painter.setBrush(QColor(look.panel))
         painter.drawRoundedRect(QRectF(middle.x() - 22, middle.y() - 16, 44, 28), 4, 4)
         painter.drawLine(middle + QPointF(-26, 16), middle + QPointF(26, 16))
-        self._text(painter, "this PC", middle + QPointF(0, 18), -1, look.dim, centred=True)
+        self._text(painter, "this host", middle + QPointF(0, 18), -1, look.dim, centred=True)
 
     def _paint_legend(self, painter) -> None:
         high = QFontMetricsF(self._font(-1)).height()

@@ -1,4 +1,4 @@
-"""Searches the model's states breadth first, on all cores of this PC.
+"""Searches the model's states breadth first, on all cores of this host.
 
 It remembers the first step that led to each state. So for a violation, it can show a shortest path.
 """

@@ -1,4 +1,4 @@
-"""The serial port of a virtual board. A PC can open it like a real one."""
+"""The serial port of a virtual board. A host can open it like a real one."""
 
 import os
 import pty

@@ -153,7 +153,7 @@ def main(namespace):
     sys.argv[:] = []
     gc.collect()
     sys.modules["micropython"].kbd_intr(3)
-    # main.py does not run after an exception in boot.py, nor if a PC has switched on raw mode.
+    # main.py does not run after an exception in boot.py, nor if a host has switched on raw mode.
     if run("boot.py", namespace) and not settings.get("raw"):
         run("main.py", namespace)
     sys.modules["micropython"].kbd_intr(3)

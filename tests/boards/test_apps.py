@@ -1,4 +1,4 @@
-"""What is wrong with an app is told on the PC, with file and line."""
+"""What is wrong with an app is told on the host, with file and line."""
 
 import re
 

@@ -238,7 +238,7 @@ def test_a_chip_that_it_does_not_run_on_is_refused(mock, name):
 
 def test_a_real_port_is_written_through_esptool_s_own_program(mock, monkeypatch, small):
     """All but the reset lines, and reading: the mock takes that program, and another speed, but
-    gives up a read when a busy PC is silent for 50 ms."""
+    gives up a read when a busy host is silent for 50 ms."""
     url = mock("esp32", once=True).loader
     detect = chip.esptool.detect_chip
 

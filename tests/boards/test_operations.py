@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 
 from raftnow.collector import protocol
 from raftnow.firmware.admin import MEMBERS
-from raftnow.host_ui.client import requests as pc
+from raftnow.host_ui.client import requests as client_requests
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.model.model import Model
@@ -58,7 +58,7 @@ class Wire:
             raise LinkError("the cable was pulled")
         self.commands -= 1
         assert self.machine.apply(data) == COMMITTED
-        return pc.Command(0, 1, 0, "", data, state=pc.DONE)
+        return client_requests.Command(0, 1, 0, "", data, state=client_requests.DONE)
 
 
 @pytest.fixture

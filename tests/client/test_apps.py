@@ -1,4 +1,4 @@
-"""A PC sends an app to all nodes: real drivers, and a simulated radio."""
+"""A client sends an app to all nodes: real drivers, and a simulated radio."""
 
 import pytest
 
@@ -24,15 +24,15 @@ ERASE_MS = 60
 
 
 class Workshop(Testbed):
-    """`n` nodes and a PC. Each receiver misses the share `loss` of the frames."""
+    """`n` nodes and a client. Each receiver misses the share `loss` of the frames."""
 
     def __init__(self, n=5, loss=0.0):
         super().__init__(n, gather_ms=1000)
         self.loss = loss
         self.rng = Rng(n)
         self.drop = lambda message, to: self.is_lost()
-        self.has_collector = True  # False: the PC and the nodes do not hear each other
-        self.from_pc = []
+        self.has_collector = True  # False: the client and the nodes do not hear each other
+        self.from_client = []
         self.erased_ms = {}  # node: until when it erases a flash sector
         self.batch = protocol.Batch()
         self.client = Client("demo", KEY, lambda size: bytes([7] * size))
@@ -59,7 +59,7 @@ class Workshop(Testbed):
             for datagram in self.client.outgoing():
                 if self.has_collector and protocol.kind_of(datagram) == protocol.SEND:
                     frame = datagram[protocol.CONTENT_AT : -TAG_SIZE]
-                    self.from_pc.append(frame)
+                    self.from_client.append(frame)
                     for node in self.on():
                         if not self.is_lost():
                             node.radio.heard.append(frame)
@@ -188,25 +188,28 @@ def test_a_client_waits_no_longer_than_for_an_erase(workshop):
 
 
 def test_all_nodes_run_one_app_in_the_end_whatever_loses_its_power(workshop):
-    """At twenty moments: a follower, the leader, the PC, all nodes, or the collector."""
+    """At twenty moments: a follower, the leader, the client, all nodes, or the collector."""
     shop = workshop(n=3, loss=0.05)
     runs = 0
     ended = []
     for moment in range(20):
         image = image_of(bytes([65 + moment]), 2000)
-        pc = shop.pushes(image)
-        shop.run(30 * moment, lambda pc=pc: next(pc))
+        pushing = shop.pushes(image)
+        shop.run(30 * moment, lambda pushing=pushing: next(pushing))
         leader = shop.leader().number
         follower = leader % 3 + 1
         cut = ([follower], [leader], [1, 2, 3], [], [])[moment % 5]
-        has_pc = moment % 5 != 3
+        has_client = moment % 5 != 3
         shop.has_collector = moment % 5 != 4
         for number in cut:
             shop[number].off()
-        shop.run(100 * moment % 700, lambda pc=pc, has_pc=has_pc: has_pc and next(pc))
+        shop.run(
+            100 * moment % 700,
+            lambda pushing=pushing, has_client=has_client: has_client and next(pushing),
+        )
         shop.boot(*cut)
         shop.has_collector = True
-        assert not has_pc or shop.run(30_000, lambda pc=pc: next(pc)), moment
+        assert not has_client or shop.run(30_000, lambda pushing=pushing: next(pushing)), moment
         assert shop.run(20_000, shop.is_one), moment
         after = shop.apps().pop()
         assert after in (runs, number_of(image)), moment
@@ -251,8 +254,8 @@ def test_recorded_pieces_and_strangers_bring_no_app(workshop):
         push = shop.pushes(image)
         assert shop.run(9000, lambda push=push: next(push))
         assert shop.run(500, shop.is_one)
-        sent.append([frame for frame in shop.from_pc if frame[1] == PIECE])
-        shop.from_pc.clear()
+        sent.append([frame for frame in shop.from_client if frame[1] == PIECE])
+        shop.from_client.clear()
     stranger = Client("demo", b"another key, of 32 bytes or more", lambda size: bytes([8] * size))
     stranger.piece(number_of(old), old, 0, shop.now_ms)
     forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
@@ -282,7 +285,7 @@ def test_a_patch_arrives_like_an_app_and_recorded_orders_change_nothing(workshop
 
     assert shop.run(20_000, lambda: patches() == {number_of(image)}), "one node was off at first"
     assert shop.apps() == {0}
-    recorded = [frame for frame in shop.from_pc if frame[1] == ORDER]
+    recorded = [frame for frame in shop.from_client if frame[1] == ORDER]
     assert len(recorded) >= 2
     for node in shop.on():
         node.radio.heard.extend(recorded)
@@ -297,7 +300,7 @@ def test_a_recorded_piece_does_not_stop_a_node_from_asking(workshop):
     image = image_of(b"a")
     push = shop.pushes(image)
     assert shop.run(20_000, lambda: next(push))
-    recorded = [frame for frame in shop.from_pc if frame[1] == PIECE][0]
+    recorded = [frame for frame in shop.from_client if frame[1] == PIECE][0]
     shop.run(3000)
     shop.boot(1)
 
@@ -367,7 +370,7 @@ def test_an_app_that_has_run_well_is_not_taken_back(workshop):
 
 
 def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
-    """One after the other. A complete app stays until its PC has started it."""
+    """One after the other. A complete app stays until its client has started it."""
     shop = workshop(n=3, loss=0.05)
     images = [image_of(b"a"), image_of(b"b")]
     waiting = [shop.pushes(image) for image in images] + [shop.pushes(image_of(b"c"), ORDER_PATCH)]

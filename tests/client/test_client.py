@@ -21,7 +21,7 @@ from raftnow.raft.message import (
     BUSY,
     COMMITTED,
     EVERYONE,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     FORWARD,
     HELLO,
     NO_SESSION,
@@ -34,7 +34,7 @@ from raftnow.raft.message import (
     UNKNOWN,
     Message,
 )
-from raftnow.raft.names import LAST_PC
+from raftnow.raft.names import LAST_CLIENT_ID
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
 from raftnow.raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Codec
 from tests.portable.network import holding, told
@@ -129,9 +129,9 @@ def opened(one, node, session=6, now_ms=0):
     one.finished()
 
 
-def test_a_client_has_the_id_of_a_pc():
+def test_a_client_has_an_id_in_the_client_range():
     ids = {client(seed).id for seed in range(200)}
-    assert ids == set(range(FIRST_PC, LAST_PC + 1))
+    assert ids == set(range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1))
     assert all(client(seed).codec.incarnation >= 1 for seed in range(200))
 
 
@@ -352,7 +352,7 @@ def test_outcomes_that_are_final(code, state):
 
 
 @pytest.mark.parametrize("fields", [{"heard_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
-def test_an_outcome_for_another_pc_answers_nothing(fields):
+def test_an_outcome_for_another_client_answers_nothing(fields):
     one, node = client(), FakeNode(3)
     opened(one, node)
     command = one.set(3, 0, 1, 0)
@@ -373,7 +373,7 @@ def test_a_number_out_of_range_is_explained_and_not_sent(node, place, value, wor
     assert sent(one) == []
 
 
-def test_if_another_pc_has_our_id_we_draw_a_new_one():
+def test_if_another_client_has_our_id_we_draw_a_new_one():
     """A command goes on in its session. The outcome of an order stays unknown."""
     one, node = client(), FakeNode(3)
     opened(one, node)
@@ -388,8 +388,8 @@ def test_if_another_pc_has_our_id_we_draw_a_new_one():
     assert command.state == requests.DONE
 
 
-def test_a_collector_that_forgot_this_pc_is_not_silent():
-    """The PC was busy for a minute. The last datagram asks it to prove that it has the key."""
+def test_a_collector_that_forgot_this_client_is_not_silent():
+    """The host was busy for a minute. The last datagram asks it to prove that it has the key."""
     one = client()
     one.tick(0)
     one.datagram(welcome(one), 0)
@@ -490,7 +490,7 @@ def answer(one, node, values, offset=0, size=None, **fields):
 
 
 def test_recorded_frames_do_not_look_like_a_cluster():
-    """Neither frames, nor answers to a PC that had our id yesterday."""
+    """Neither frames, nor answers to a client that had our id yesterday."""
     one, node = client(believes=False), FakeNode(3)
     recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(client(2), 0, False)]
     for now_ms in range(0, 10_000, 50):
@@ -527,7 +527,7 @@ def test_a_leader_is_known_as_soon_as_it_answers():
     assert one.leader == (4, 3)
 
 
-def test_an_answer_to_another_pc_is_ignored():
+def test_an_answer_to_another_client_is_ignored():
     one, node = client(), FakeNode(3)
     recorded = node.status(one.id, 77, [6, 6, 6])
     answer(one, node, [1, 2, 3])

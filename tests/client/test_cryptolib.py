@@ -1,4 +1,4 @@
-"""`cryptolib` on a PC, and the format of frames, compared with well-known libraries."""
+"""`cryptolib` on a host, and the format of frames, compared with well-known libraries."""
 
 import hashlib
 import hmac

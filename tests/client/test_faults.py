@@ -114,13 +114,13 @@ def test_requests_are_named_after_the_fault_that_the_user_asked_for(text):
     assert set(FaultInjector(Orders()).do(parse(text), 0)) == {text}
 
 
-def test_a_pc_cannot_switch_real_boards_off():
+def test_a_client_cannot_switch_real_boards_off():
     for text, why in (("kill 3", "simulated nodes"), ("transfer 3", "needs a leader")):
         with pytest.raises(FaultError, match=why):
             FaultInjector(Orders()).do(parse(text), 0)
 
 
-# A PC that causes a fault, and is switched off at once.
+# A client that causes a fault, and is switched off at once.
 GONE = """
 import os, signal, sys
 from raftnow.host_ui.client.cluster import Cluster
@@ -137,7 +137,7 @@ with Link.to(Cluster.load(sys.argv[1])) as link:
 
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
-def test_a_mute_leader_is_replaced_and_recovers_without_the_pc():
+def test_a_mute_leader_is_replaced_and_recovers_without_the_client():
     with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
         old = link.wait_leader(WAIT_S)
         path = str(running.nodes.directory / "cluster.toml")

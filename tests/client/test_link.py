@@ -38,15 +38,15 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
         assert link.wait_leader(0) == 3
 
 
-def test_a_slow_network_between_collector_and_pc(cluster):
+def test_a_slow_network_between_collector_and_host(cluster):
     cluster.network.delay_ms = 250
     with cluster.link() as link:
         assert link.set(None, 2, 34, 10).state == requests.DONE
         assert link.read(1, 5).values[2] == 34
 
 
-def test_time_goes_on_while_this_pc_sleeps(monkeypatch):
-    """The usual clock of Linux stops while the PC sleeps."""
+def test_time_goes_on_while_this_host_sleeps(monkeypatch):
+    """The usual clock of Linux stops while the host sleeps."""
     before_ms, real = link_module.clock_ms(), time.clock_gettime_ns
     slept = lambda clock: real(clock) + 10**10 * (clock == time.CLOCK_BOOTTIME)  # noqa: E731
     monkeypatch.setattr(time, "clock_gettime_ns", slept)
@@ -149,7 +149,7 @@ def test_a_change_whose_answer_is_lost_may_be_committed(cluster, monkeypatch):
 
 
 def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypatch):
-    """The PC was busy when the program started, or slept later."""
+    """The host was busy when the program started, or slept later."""
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
     with cluster.link() as link:
         for _ in range(2):

@@ -8,7 +8,7 @@ from raftnow.firmware.admin import ORDER_RUN
 from raftnow.firmware.apps.app_files import FREE_IN_PIECE
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.apps import AppStatus
-from raftnow.raft.message import FIRST_PC, PIECE
+from raftnow.raft.message import FIRST_CLIENT_ID, PIECE
 from raftnow.tools.boards.apps import pack
 from tests import app_endings
 from tests.demo.test_apps import EXAMPLES, runs, shown
@@ -36,7 +36,7 @@ def push(world, name, source):
         piece = {"digest": app.number, "total": len(app.image), "offset": offset}
         piece["data"] = app.image[offset : offset + FREE_IN_PIECE]
         world.touch(
-            leader, lambda _, p=piece: apps.deployment().on_piece(told(PIECE, FIRST_PC, **p))
+            leader, lambda _, p=piece: apps.deployment().on_piece(told(PIECE, FIRST_CLIENT_ID, **p))
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
     world.touch(leader, lambda _: apps.order(ORDER_RUN, app.number))

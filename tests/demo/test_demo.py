@@ -92,8 +92,8 @@ def test_only_a_holder_of_the_key_can_switch_nodes(demo):
 
 
 @pytest.mark.slow
-def test_a_pc_waits_while_the_nodes_stand_still(demo):
-    """In slow motion or while the nodes are paused, a PC must not report them as silent."""
+def test_a_client_waits_while_the_nodes_stand_still(demo):
+    """In slow motion or while the nodes are paused, a client must not report them as silent."""
     with Link.to(demo.cluster) as link:
         simulated, client = SimulationControl(link), link.client
         leader = link.wait_leader(WAIT_S)

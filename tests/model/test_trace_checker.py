@@ -16,7 +16,7 @@ from raftnow.raft.message import (
     CATCH_UP,
     COMMAND,
     COMMITTED,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     FOLLOWER,
     GRANTED,
     LEADER,
@@ -35,7 +35,7 @@ from raftnow.tools.sim import campaign, checks
 from tests.portable.network import told
 from tests.random_recording import CLUSTER, KEY
 
-PC = FIRST_PC
+CLIENT_ID = FIRST_CLIENT_ID
 
 
 class Story:
@@ -61,7 +61,7 @@ class Story:
         frame = bytearray(FRAME_MAX)
         length = codec.encode(message, frame)
         clear = in_clear(keys, bytes(frame[:length]))
-        return HeardFrame(self.now_ms, clear, message, None, ours=src >= PC)
+        return HeardFrame(self.now_ms, clear, message, None, ours=src >= CLIENT_ID)
 
 
 def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
@@ -80,12 +80,12 @@ def applied(src, term, index, digest, **fields):
 
 
 def status(src, term, index=0, **fields):
-    given = {"dst": PC, "applied_index": index, "digest": index, "commit_index": index}
+    given = {"dst": CLIENT_ID, "applied_index": index, "digest": index, "commit_index": index}
     return src, STATUS, term, {**given, "role": FOLLOWER, **fields}
 
 
-TOLD = (1, OUTCOME, 3, {"dst": PC, "code": COMMITTED, "index": 5, "entry_term": 3})
-ASKS = (PC, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
+TOLD = (1, OUTCOME, 3, {"dst": CLIENT_ID, "code": COMMITTED, "index": 5, "entry_term": 3})
+ASKS = (CLIENT_ID, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
 SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")
 

@@ -8,7 +8,7 @@ from raftnow.raft.message import (
     APPEND,
     CONFIGURATION,
     COUNTER_LIMIT,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     LEARNER,
     NOBODY,
     REMOVED,
@@ -44,7 +44,7 @@ def test_what_is_no_configuration_is_refused():
 
     bad = [member()[:size] for size in range(2, 8)]
     bad += [member() + member(3)[:size] for size in range(2, 8)]
-    bad += [member(NOBODY), member(FIRST_PC), member(255)]
+    bad += [member(NOBODY), member(FIRST_CLIENT_ID), member(255)]
     bad += [member(role=VOTER + 1), member(role=255)]
     bad += [member(chip=COUNTER_LIMIT), member(chip=(1 << 32) - 1)]
     for data in bad:
@@ -52,7 +52,7 @@ def test_what_is_no_configuration_is_refused():
         assert not membership.is_configuration(data), data
     for after in (member(2), member(1)):  # twice, descending
         assert "member 2" in str(raises(ValueError, decode, member(2) + after))
-    assert membership.is_configuration(member(FIRST_PC - 1))
+    assert membership.is_configuration(member(FIRST_CLIENT_ID - 1))
 
 
 def test_a_frame_with_a_malformed_configuration_is_dropped():

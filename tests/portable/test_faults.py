@@ -1,4 +1,4 @@
-"""A PC can inject faults. They do what they should, and end by themselves."""
+"""A client can inject faults. They do what they should, and end by themselves."""
 
 from raftnow.firmware.admin import BAD_ORDER, NO_FAULTS
 from raftnow.firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
@@ -8,7 +8,7 @@ from tests.portable.testbed import Testbed
 
 
 class FaultyTestbed(Testbed):
-    """A Testbed whose nodes accept faults from the PC."""
+    """A Testbed whose nodes accept faults from the client."""
 
     def __init__(self):
         super().__init__(step_ms=1, faults=True)
@@ -19,9 +19,9 @@ class FaultyTestbed(Testbed):
 
     def inject(self, dst, what, amount=0, lasts_s=2, members=()):
         """Order a fault at node `dst`; returns the code of the outcome."""
-        self.pc_says(FAULT, dst, self.now_ms, body(amount, lasts_s, members), order=what)
+        self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), order=what)
         self.run(3)
-        return self.pc_hears(OUTCOME)[-1].code
+        return self.client_receives(OUTCOME)[-1].code
 
 
 def sent(testbed, me, ms):
@@ -42,18 +42,18 @@ def test_a_mute_leader_is_replaced_and_later_sends_again():
     assert sent(testbed, old, 1500) > 0
 
 
-def test_a_pc_can_heal_a_mute_and_deaf_node():
+def test_a_client_can_heal_a_mute_and_deaf_node():
     testbed = FaultyTestbed()
     me = testbed.leader().number
     assert testbed.inject(me, MUTE, 100, 600) == ACCEPTED
     assert testbed.inject(me, DEAFEN, 100, 600) == ACCEPTED
-    testbed.pc_says(POLL, me, 5)
+    testbed.client_sends(POLL, me, 5)
     testbed.run(5)
-    assert not testbed.pc_hears(STATUS)
+    assert not testbed.client_receives(STATUS)
     assert testbed.inject(me, HEAL) == ACCEPTED
-    testbed.pc_says(POLL, me, 5)
+    testbed.client_sends(POLL, me, 5)
     testbed.run(5)
-    assert testbed.pc_hears(STATUS)
+    assert testbed.client_receives(STATUS)
     usual = sent(testbed, me, 1000)
     assert testbed.inject(me, MUTE, 30, 600) == ACCEPTED
     assert 0 < sent(testbed, me, 1000) < usual, "a part of its frames is lost"
@@ -114,7 +114,7 @@ def test_a_node_answers_before_it_pauses_or_restarts():
 def test_a_recorded_fault_does_nothing():
     testbed = FaultyTestbed()
     me = testbed.leader().number
-    recorded = testbed.pc_says(FAULT, me, 1, body(100, 1), order=MUTE)
+    recorded = testbed.client_sends(FAULT, me, 1, body(100, 1), order=MUTE)
     testbed.run(1500)
     testbed[me].radio.heard.append(recorded)
     assert sent(testbed, me, 200) > 0
@@ -125,9 +125,9 @@ def test_an_invalid_fault_is_refused():
     testbed = FaultyTestbed()
     me = testbed.leader().number
     assert testbed.inject(me, 99) == BAD_ORDER
-    testbed.pc_says(FAULT, me, 1, b"\1", order=MUTE)
+    testbed.client_sends(FAULT, me, 1, b"\1", order=MUTE)
     testbed.run(3)
-    assert [m.code for m in testbed.pc_hears(OUTCOME)] == [BAD_ORDER]
+    assert [m.code for m in testbed.client_receives(OUTCOME)] == [BAD_ORDER]
     for wrong in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, *wrong)
     testbed[me].driver.requests._faults = None

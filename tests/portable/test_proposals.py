@@ -20,8 +20,8 @@ from raftnow.raft.settings import Settings
 from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.network import LONG_MS, Table, told
 
-PC = 0xE1
-CLIENT = client_name(PC, 7, 1)
+CLIENT_ID = 0xE1
+CLIENT = client_name(CLIENT_ID, 7, 1)
 
 
 def ask(table, me, command, fence=b""):
@@ -193,22 +193,22 @@ def test_too_many_at_once_is_busy():
     assert answers[-1] == [(BUSY, 0, 0)] and answers[0] == []
 
 
-# A PC's own session.
+# A client's own session.
 
 
-def forward(request, data, kind=SESSION_COMMAND, src=PC, incarnation=7):
+def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
     return told(FORWARD, src, incarnation=incarnation, request=request, data=data, kind=kind)
 
 
 def outcomes(table, me):
-    """What `me` and the others have told the PC since the last call: (request, code, index)."""
+    """What `me` and the others have told the client since the last call: (request, code, index)."""
     table.flush(me)
     told, table.told = table.told, []
     return told
 
 
 def opened(table, me=1):
-    """The id of the PC's session, opened through node `me`."""
+    """The id of the client's session, opened through node `me`."""
     proposals = table.members[me].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     table.beat(1, 6)
@@ -218,7 +218,7 @@ def opened(table, me=1):
     return index
 
 
-def test_a_pc_hears_taken_then_committed_and_a_repeat_changes_nothing():
+def test_a_client_hears_taken_then_committed_and_a_repeat_changes_nothing():
     table = led()
     session = opened(table)
     proposals = table.members[1].proposals

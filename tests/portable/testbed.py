@@ -27,8 +27,8 @@ from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemorySt
 from tests.portable.network import told
 
 KEY = b"0" * 16
-PC = 0xE5
-CLIENT = client_name(PC, 77, 1)
+CLIENT_ID = 0xE5
+CLIENT = client_name(CLIENT_ID, 77, 1)
 
 
 class Radio:
@@ -135,7 +135,7 @@ QUICK = {"gather_ms": 1000, "promote_ms": 500, "remove_ms": 5000, "snapshot_entr
 
 
 class Testbed:
-    """Nodes 1..n that have never had power, and a PC.
+    """Nodes 1..n that have never had power, and a client.
 
     `frames`: (number, frame) of everything that was sent; `cut`: (from, to) pairs of nodes that do
     not hear each other; `drop(message, to)` returns True if node `to` is not to hear that;
@@ -154,7 +154,7 @@ class Testbed:
         self.drop = None
         self.frames = []
         self.done = []
-        self.pc = Codec(cluster_hash("demo"), KeyRing(KEY), PC, 77, 1)
+        self.client_codec = Codec(cluster_hash("demo"), KeyRing(KEY), CLIENT_ID, 77, 1)
 
     def __getitem__(self, number):
         return self.nodes[number]
@@ -178,7 +178,7 @@ class Testbed:
     def read(self, frame):
         """The Message in it."""
         message = Message()
-        assert self.pc.decode(frame, len(frame), message) is None
+        assert self.client_codec.decode(frame, len(frame), message) is None
         return message
 
     def run(self, ms):
@@ -254,7 +254,9 @@ class Testbed:
 
     def made(self, type, src, incarnation=1, **fields):
         """The frame of a node that is not there."""
-        return self.sealed(Codec(self.pc.cluster, KeyRing(KEY), src, incarnation, 9), type, fields)
+        return self.sealed(
+            Codec(self.client_codec.cluster, KeyRing(KEY), src, incarnation, 9), type, fields
+        )
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
         """A HELLO of a node that does not exist, which has just heard the nodes `answers`."""
@@ -277,39 +279,39 @@ class Testbed:
             self[number].radio.heard.append(frame)
             self.run(ms)
 
-    # The PC.
+    # The client.
 
-    def pc_says(self, type, dst, request=0, data=b"", kind=SESSION_COMMAND, **fields):
+    def client_sends(self, type, dst, request=0, data=b"", kind=SESSION_COMMAND, **fields):
         """Node `dst` will hear it; returns the frame."""
         asked = {"dst": dst, "request": request, "data": data, "kind": kind}
-        frame = self.sealed(self.pc, type, asked | fields)
+        frame = self.sealed(self.client_codec, type, asked | fields)
         self[dst].radio.heard.append(frame)
         return frame
 
-    def pc_hears(self, kind, dst=PC):
+    def client_receives(self, kind, dst=CLIENT_ID):
         """The Messages of that kind for it, since this was asked last."""
         found = []
         for frame in self.recorded(kind):
             message = Message()
-            if self.pc.decode(frame, len(frame), message) is None and message.dst == dst:
+            if self.client_codec.decode(frame, len(frame), message) is None and message.dst == dst:
                 found.append(message)
         self.frames = []
         return found
 
     def introduce(self, dst, *asked):
-        """Node `dst` asks the PC, which answers: it is known from now on."""
-        self.pc_says(*asked or (POLL, dst))
+        """Node `dst` asks the client, which answers: it is known from now on."""
+        self.client_sends(*asked or (POLL, dst))
         self.run(60)
-        self.pc_says(HELLO, dst, 0, echo(self.pc_hears(HELLO)[0], False))
+        self.client_sends(HELLO, dst, 0, echo(self.client_receives(HELLO)[0], False))
         self.run(5)
 
     def open_session(self, dst):
-        """The PC opens a session through node `dst`; returns its id."""
+        """The client opens a session through node `dst`; returns its id."""
         opening = FORWARD, dst, 1, CLIENT, OPEN_SESSION
         self.introduce(dst, *opening)
-        self.pc_says(*opening)
+        self.client_sends(*opening)
         self.run(200)
-        answer = self.pc_hears(OUTCOME)[-1]
+        answer = self.client_receives(OUTCOME)[-1]
         assert answer.code == COMMITTED
         return answer.index
 

@@ -174,7 +174,7 @@ def test_a_split_network_looks_split(window, qtbot, cluster):
     assert window.faults.isVisible()
     window.faults.heal()
     qtbot.waitUntil(lambda: picture.groups == [])
-    # A split that this PC has not caused shows by the leaders that nodes follow.
+    # A split that this host has not caused shows by the leaders that nodes follow.
     follow = window.history.model.groups
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
     qtbot.waitUntil(lambda: picture.groups == [[1, 2], [3, 4, 5]])

@@ -58,7 +58,7 @@ def test_texts_do_not_overlap_and_are_inside_the_picture(
         qtbot.wait(1000)  # the nodes move to their places
         texts = written(window.picture)
         window._scale(100)
-        assert {"1", str(nodes), "this PC", "leader"} <= {text[0] for text in texts}
+        assert {"1", str(nodes), "this host", "leader"} <= {text[0] for text in texts}
         for one, left, top, wide, high in texts:
             assert left >= 0 and left + wide <= window.picture.width(), one
             assert top >= -3 and top + high <= window.picture.height() + 3, one

@@ -264,17 +264,18 @@ def test_refused_frames_are_reported_for_five_seconds():
         status.tick(SimpleNamespace(nodes={}), 1000 * second)
         reported.append(status.trouble())
     assert (
-        reported == [""] * 3 + ["The collector refused frames of this PC: slow down"] * 5 + [""] * 4
+        reported
+        == [""] * 3 + ["The collector refused frames of this host: slow down"] * 5 + [""] * 4
     )
 
 
-def test_if_a_demo_loses_frames_the_pc_is_too_busy():
+def test_if_a_demo_loses_frames_the_host_is_too_busy():
     status, subscription = simulated_status()
     node = SimpleNamespace(node_id=1, frames=0, missed=0, complaint="")
     for second in range(10):
         status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
         node.frames, node.missed, subscription.lost = node.frames + 1, node.missed + 1, second
-    assert "50 % of the nodes' frames are lost. This PC is too busy" in status.trouble()
+    assert "50 % of the nodes' frames are lost. This host is too busy" in status.trouble()
 
 
 def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):

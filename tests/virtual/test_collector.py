@@ -1,4 +1,4 @@
-"""Collectors on virtual boards: how they connect with the PC, and find the cluster's channel."""
+"""Collectors on virtual boards: how they connect with the host, and find the cluster's channel."""
 
 import os
 import threading
@@ -147,7 +147,7 @@ def air():
 
 
 class Network:
-    """A collector, and clients on PCs that have the key."""
+    """A collector, and clients on hosts that have the key."""
 
     def __init__(self, air):
         self.air = air
@@ -169,7 +169,7 @@ class Network:
         return subscription, self.hears((subscription.subscribe(), address))[-1][0]
 
 
-def test_pcs_hear_each_other(air):
+def test_hosts_hear_each_other(air):
     network = Network(air)
     at_member, at_other = ("10.0.0.2", 5), ("10.0.0.1", 5)
     heartbeat = bytes([0x10, APPEND, 0, 0, 3]) + bytes(30)

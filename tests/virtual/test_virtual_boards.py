@@ -185,7 +185,7 @@ def test_a_board_that_starts_slowly_is_interrupted_when_it_sleeps(boards):
     boards.start("board")
     boards.wait_for("board", "begins")
     pid = boards.pid("board")
-    os.kill(pid, signal.SIGSTOP)  # a busy PC
+    os.kill(pid, signal.SIGSTOP)  # a busy host
     threading.Timer(2.5, os.kill, (pid, signal.SIGCONT)).start()
     boards.type("board", "\x03")
     assert "line 4" in boards.wait_for("board", ">>> ")

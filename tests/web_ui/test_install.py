@@ -1,4 +1,4 @@
-"""*Install*: boards at a PC's USB become a cluster, in a browser."""
+"""*Install*: boards at a host's USB become a cluster, in a browser."""
 
 import contextlib
 import re
@@ -97,7 +97,7 @@ def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, tm
     bench.boards.wait_for("board1", "all three are here")
     save(page, file)
     app.write_text(APP)
-    for _ in range(3):  # on a busy PC, boards may answer too late
+    for _ in range(3):  # on a busy host, boards may answer too late
         done = bench.run("flash", "--all", "--cluster", file, "--app", app)
         assert set(re.findall(r"(\d+) files sent", done.stderr)) <= {"0"}, "not the same bytes"
         if done.returncode == 0:

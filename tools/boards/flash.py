@@ -20,7 +20,7 @@ from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.radio.airtime import FARTHEST
 from raftnow.host_ui.client import files
 from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
-from raftnow.raft.message import FIRST_PC
+from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, images, provision
 from raftnow.tools.boards.chip import Chip
@@ -226,14 +226,14 @@ class Flash:
         """The Cluster, with a place for each of these boards, and saved."""
         is_new = not self._path.exists()
         if is_new:
-            # Its collector is looked for wherever this PC is connected. A neighbour may have made a
-            # cluster, too: each has a name, and so a Wi-Fi network, of its own.
+            # Its collector is looked for wherever this host is connected. A neighbour may have made
+            # a cluster, too: each has a name, and so a Wi-Fi network, of its own.
             cluster = new_cluster("raftnow-" + secrets.token_hex(2))
         else:
             cluster = Cluster.load(self._path)
         known = {board.chip for board in cluster.boards}
         taken = {board.id for board in cluster.boards} | set(cluster.nodes)
-        free = (number for number in range(1, FIRST_PC) if number not in taken)
+        free = (number for number in range(1, FIRST_CLIENT_ID) if number not in taken)
         for identity in identities:
             if identity.chip not in known:
                 number = next(free) if self._role == NODE else 0

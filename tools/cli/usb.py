@@ -30,7 +30,7 @@ def flash(
     port: Ports = None,
     every: All = False,
     role: Annotated[
-        Literal["node", "collector"], typer.Option(help="A collector connects boards with a PC.")
+        Literal["node", "collector"], typer.Option(help="A collector connects boards with a host.")
     ] = "node",
     image: Image = None,
     app: Annotated[
@@ -152,7 +152,7 @@ def bridge(
         str, typer.Option(help="The serial port of the collector, for example /dev/ttyUSB0.")
     ],
     host: Annotated[
-        str, typer.Option(help="With 0.0.0.0, other PCs can use it, too.")
+        str, typer.Option(help="With 0.0.0.0, other hosts can use it, too.")
     ] = "127.0.0.1",
     port: Annotated[int, typer.Option(help="The UDP port for the other commands.")] = PORT,
 ):

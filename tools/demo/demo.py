@@ -88,7 +88,7 @@ class Demo:
     def _live(self):
         while not self._ended.is_set():
             self._turn(time.monotonic())
-            with contextlib.suppress(OSError):  # on Windows, if a PC has closed its socket
+            with contextlib.suppress(OSError):  # on Windows, if a host has closed its socket
                 select.select([self._udp], [], [], TURN_S)
 
     def _turn(self, now_s: float) -> None:

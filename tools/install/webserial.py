@@ -26,7 +26,7 @@ class Stopped(Exception):
 
 
 class Serial(SerialBase):
-    """The port as pyserial has it. Raises SerialException with the numbers of errors of a PC."""
+    """The port as pyserial has it. Raises SerialException with the numbers of errors of a host."""
 
     _last = None  # the port that was opened last: an exception may have left it open
 
@@ -130,7 +130,7 @@ class Serial(SerialBase):
         try:
             run_sync(self._device.setSignals(dataTerminalReady=dtr, requestToSend=rts))
         except JsException as error:
-            # EINVAL, as on a PC, if the adapter has no such lines: esptool then goes on without.
+            # EINVAL, as on a host, if the adapter has no such lines: esptool then goes on without.
             is_gone = self._listening.done()
             raise SerialException(errno.ENXIO if is_gone else errno.EINVAL, error.message)
 

@@ -17,7 +17,7 @@ from raftnow.firmware.apps.app_files import FREE_IN_PIECE, number_of
 from raftnow.host_ui.client.database import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
-from raftnow.raft.message import COMMITTED, FIRST_PC, LINEARIZABLE, PIECE, STALE, Message
+from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, PIECE, STALE, Message
 from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.checks import Checks
 from raftnow.tools.sim.client import SimulatedClient
@@ -152,7 +152,7 @@ class Actions:
     @action("join N")
     def join(self, number: int):
         """Switch on a new node with number N, which wants to join."""
-        if number in self.nodes or not 1 <= number < FIRST_PC:
+        if number in self.nodes or not 1 <= number < FIRST_CLIENT_ID:
             raise ValueError("a new node needs a number that no other node has")
         node = self._new_node(number, voters=[])
         self.checks.added(node)
@@ -245,11 +245,11 @@ class Actions:
 
     @action("client TIME")
     def client(self, patience_ms: float):
-        """Start a client on a PC, which makes one change after another. If a node does not answer
+        """Start a client on a host, which makes one change after another. If a node does not answer
         within this time, it asks another one."""
         number = len(self.clients)
         random = Random("%d/client %d" % (self.seed, number))
-        self.clients.append(SimulatedClient(self, FIRST_PC + number, random, patience_ms))
+        self.clients.append(SimulatedClient(self, FIRST_CLIENT_ID + number, random, patience_ms))
 
     @action("order transfer A")
     def transfer(self, target: int) -> bool:
@@ -270,7 +270,7 @@ class Actions:
         """As `raftnow app push`: send `image` (tools.boards.apps) to all nodes that have power,
         then tell the leader to run it everywhere. Tries for some seconds."""
         message = Message()
-        message.type, message.src = PIECE, FIRST_PC
+        message.type, message.src = PIECE, FIRST_CLIENT_ID
         message.digest, message.total = number_of(sha256(image).digest()), len(image)
         for node in self.alive():
             for message.offset in range(0, len(image), FREE_IN_PIECE):

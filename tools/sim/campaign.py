@@ -183,7 +183,7 @@ def fuzz(
     one_run: Callable[..., dict] = run,
     timers: tuple[str, ...] = TIMERS,
 ) -> dict:
-    """Do `runs` runs, with the seeds from `first_seed` on, on all cores of this PC. Stops at the
+    """Do `runs` runs, with the seeds from `first_seed` on, on all cores of this host. Stops at the
     first violation. `one_run` replaces `run`, and `timers` are those that its runs can reach.
 
     Returns a dict for JSON, with sums over all runs, and the share of runs in which each kind of

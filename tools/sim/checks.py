@@ -44,7 +44,7 @@ from raftnow.raft.message import (
     APPEND,
     COMMITTED,
     CONFIGURATION,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     GRANTED,
     HELLO,
     PRE,
@@ -62,9 +62,9 @@ from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 _REPEATS_MAX = 40  # times that a node may send the same frame in a second: twice per heartbeat
 _AGE_US = 302_000  # a node must refuse older frames: the longest election timeout, plus rounding
-_PC_AGE_US = 2_002_000  # the same for frames of a PC
+_CLIENT_AGE_US = 2_002_000  # the same for frames of a client
 _KNOWN_US = 600_000_000  # a node relies on what it knows of another node's clock for this long
-_FRAMES_KEPT = 5000  # more than are sent within _PC_AGE_US
+_FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
 
 # Two frames with the same values in these fields are repetitions. An ACK to another frame is none.
 # Types that are not listed are answers, too: a node may send one to each question, also if an
@@ -236,11 +236,11 @@ class Checks(SafetyChecks):
 
     def takes(self, node, frame, message):
         """`node` accepts `frame`."""
-        left_us, takers = self._left.get(frame, (-_PC_AGE_US, set()))
+        left_us, takers = self._left.get(frame, (-_CLIENT_AGE_US, set()))
         age_us = self.world.now_us + self.world.skipped_us + node.elapsed_us - left_us
         drift_us = 2 * self.world.drift_ppm * min(self.world.now_us, _KNOWN_US) // 1_000_000
         if age_us - drift_us - self._jumped_us > (
-            _PC_AGE_US if message.src >= FIRST_PC else _AGE_US
+            _CLIENT_AGE_US if message.src >= FIRST_CLIENT_ID else _AGE_US
         ):
             what = "node %d accepts a %s of node %d that is %d ms old"
             facts = (node.id, TYPE_NAMES[message.type], message.src, age_us // 1000)

@@ -11,7 +11,7 @@ from raftnow.raft.message import (
     CANDIDATE,
     COMMITTED,
     EVERYONE,
-    FIRST_PC,
+    FIRST_CLIENT_ID,
     HELLO,
     LEARNER,
     LEASE,
@@ -142,7 +142,7 @@ class Faults:
         self._every(3000 - 2500 * strength, self.world.change, role, self._anyone)
 
     def kind_programs(self, strength):
-        """PCs give the nodes new apps."""
+        """Clients give the nodes new apps."""
         self._every(5000 - 4000 * strength, self.world.app, partial(self.random.randrange, 4))
 
     def kind_wipes(self, strength):
@@ -160,7 +160,7 @@ class Faults:
             self.world.rxbuf(me, int(300 + 2000 * (1 - strength)))
 
     def kind_clients(self, strength):
-        """PCs make changes, and repeat those that got no answer, through any node."""
+        """Clients make changes, and repeat those that got no answer, through any node."""
         for _ in range(1 + int(3 * strength)):
             self.world.client(self.random.randrange(50, 1000))
 
@@ -463,7 +463,9 @@ def jump_clock(world, random: Random) -> None:
 def flood(world, random: Random, ms: float, per_second: float) -> None:
     """For the next `ms`, all nodes hear recordings of the frames that call for a handshake: Hellos,
     and frames of clients."""
-    numbers = [n for n, frame in enumerate(world.sent) if frame[1] == HELLO or frame[4] >= FIRST_PC]
+    numbers = [
+        n for n, frame in enumerate(world.sent) if frame[1] == HELLO or frame[4] >= FIRST_CLIENT_ID
+    ]
 
     def play(number):
         for me in world.nodes:

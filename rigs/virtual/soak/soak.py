@@ -17,7 +17,7 @@ from rigs.virtual.soak.clients import Notes, SoakClient, now_us
 from rigs.virtual.soak.nemesis import Nemesis, schedule
 
 NODES = 5
-# The collector accepts four PCs: these, and the one that causes faults.
+# The collector accepts four clients: these, and the one that causes faults.
 LINKS = 3
 CLIENTS_A_LINK = 3
 HISTORY = DATA / "soak" / "history.txt"
@@ -99,7 +99,9 @@ class _Soak:
         self._clients = []
         for number, link in enumerate(self._links * CLIENTS_A_LINK, 1):
             draws = Random("%d/%d" % (seed, number))
-            self._clients.append(SoakClient("pc%d" % number, link, self._nodes, draws, self.notes))
+            self._clients.append(
+                SoakClient("client%d" % number, link, self._nodes, draws, self.notes)
+            )
 
     def run(self, seconds):
         """Cause faults and send requests for this time, then wait for the last answers."""
