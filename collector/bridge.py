@@ -55,8 +55,8 @@ class Collector:
 
     def step(self, now_ms):
         """Pass on what waits in both directions. Returns how long to wait for more at most (ms)."""
-        self._hear(now_ms)
-        self._listen(now_ms)
+        self._poll_radio(now_ms)
+        self._poll_udp(now_ms)
         idle_ms = 100
         if self._finder is not None:
             idle_ms = max(0, min(idle_ms, self._finder.tick(now_ms) - now_ms))
@@ -68,14 +68,14 @@ class Collector:
             return idle_ms
         return min(idle_ms, wait_ms)
 
-    def _hear(self, now_ms):
+    def _poll_radio(self, now_ms):
         radio = self._radio
         for _ in range(_FRAMES_A_STEP):
             length = radio.receive()
             if not length:
                 return
             if self._finder is not None:
-                self._finder.heard(radio.frame, length, now_ms)
+                self._finder.on_frame(radio.frame, length, now_ms)
             if not self._subscribers:
                 continue
             if not len(self._batch):
@@ -97,7 +97,7 @@ class Collector:
         except OSError:
             pass  # no buffer or no route: the host sees a gap in the sequence
 
-    def _listen(self, now_ms):
+    def _poll_udp(self, now_ms):
         self._forget(now_ms)
         for _ in range(_DATAGRAMS_A_STEP):
             try:

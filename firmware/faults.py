@@ -109,10 +109,10 @@ class Faults:
                 act()
         while True:
             length = self._radio.receive()
-            if length < HEADER_SIZE or not self._deaf or self._hears():
+            if length < HEADER_SIZE or not self._deaf or self._is_received():
                 return length
 
-    def _hears(self):
+    def _is_received(self):
         kind, src = self.frame[1], self.frame[4]
         if src >= codes.FIRST_CLIENT_ID and kind in (codes.FAULT, codes.HELLO):
             return True

@@ -60,7 +60,7 @@ class Node:
         self._watchdog.check(due_ms, now_ms)
         if self._led is not None:
             self._led.show(driver.raft, driver.joining, now_ms)
-        self._garbage.collect_if_quiet(self._radio.heard, self._is_quiet)
+        self._garbage.collect_if_quiet(self._radio.received, self._is_quiet)
         # The only voter leads alone. A router may keep the node away from the cluster's channel.
         may_be_alone = driver.raft.leader != NOBODY or driver.channels.is_held
         failure = self._radio_check.failure(now_ms, may_be_alone)

@@ -92,7 +92,7 @@ class Requests:
                     self._apps.note_failure(message.sender, message.member)
                 elif message.order == admin.ORDER_GATEWAY_REPORT:
                     if self._gateway is not None:
-                        self._gateway.hear(message.src, message.member)
+                        self._gateway.on_report(message.src, message.member)
                 elif self._channels is None:
                     return admin.BAD_CHANGE
                 elif message.src < codes.FIRST_CLIENT_ID:

@@ -72,7 +72,7 @@ def request_confirmation(raft: "Raft") -> None:
 
 def is_confirmed(raft: "Raft", seq: int) -> bool:
     """True if a majority of the voters has answered AppendEntries newer than `seq`."""
-    return majority_has(raft, "heard_seq", seq)
+    return majority_has(raft, "acked_seq", seq)
 
 
 def majority_is_in_sync(raft: "Raft") -> bool:
@@ -106,7 +106,7 @@ def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
             if (place - schedule.beat) % beats == 0 or _is_ack_overdue(raft, follower):
                 mask |= 1 << place
         since_ms = raft.now_ms - _FRESH_BEATS * raft.settings.heartbeat_ms - raft.settings.slot_ms
-        if not majority_has(raft, "heard_ms", since_ms):
+        if not majority_has(raft, "last_contact_ms", since_ms):
             mask = schedule.all_mask
     if is_new or not is_confirmed(raft, schedule.confirm_seq):
         mask = _add_voters_for_quorum(raft, mask)
@@ -318,8 +318,8 @@ def reply_if_due(raft: "Raft") -> None:
             ack_state.cancel_reply()
         return
     answer = raft.outbox.add(ACK, raft.leader, raft.term)
-    answer.heard_epoch = ack_state.epoch
-    answer.heard_seq = ack_state.seq
+    answer.dst_epoch = ack_state.epoch
+    answer.acked_seq = ack_state.seq
     answer.flags = PROMISED if ack_state.promised else 0
     answer.overheard = 0
     if ack_state.gap_index is None:
@@ -365,7 +365,7 @@ def on_ack(raft: "Raft", message: "Message") -> None:
         ack_state.acks.clear()  # some are of former members; the leader tells us what is committed
     ack_state.acks[message.sender] = max(ack_state.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
-    if message.heard_seq == ack_state.seq and message.flags & PROMISED:
+    if message.acked_seq == ack_state.seq and message.flags & PROMISED:
         # The leader reads the bits by its own configuration.
         if message.index >= ack_state.matched_index >= raft.configuration_index:
             place = raft.configuration.place(message.sender)

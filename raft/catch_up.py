@@ -23,7 +23,7 @@ def help_candidate(raft: "Raft", dst: int, last_index: int, last_term: int) -> N
     failed then."""
     if raft.leader != NOBODY or raft.role == LEADER:
         return
-    if raft.now_ms - raft.heard_leader_ms < 2 * raft.settings.election_max_ms:
+    if raft.now_ms - raft.leader_contact_ms < 2 * raft.settings.election_max_ms:
         return
     agreed = raft.log.last_index_not_above(last_index, last_term)
     if not raft.log.base_index <= agreed < raft.log.last_index:
@@ -58,7 +58,7 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
     if agreed_term is not None:  # else it is in our snapshot
         answer = raft.outbox.add(ACK, message.src, raft.term)
         # It names no AppendEntries. Should that node lead later, this must not count as an ack.
-        answer.heard_epoch = answer.heard_seq = answer.flags = answer.overheard = 0
+        answer.dst_epoch = answer.acked_seq = answer.flags = answer.overheard = 0
         answer.index = agreed
         answer.entry_term = agreed_term
 

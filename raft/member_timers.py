@@ -37,14 +37,14 @@ def silence_ms(raft: "Raft", who: int) -> int:
     """Leader: for how long follower `who` (identity) has answered neither us nor, if it has never
     answered us, the leaders before us."""
     follower = raft.followers[who]
-    inherited_ms = 0 if follower.heard_seq else follower.inherited_silence_ms
-    return raft.now_ms - follower.heard_ms + inherited_ms
+    inherited_ms = 0 if follower.acked_seq else follower.inherited_silence_ms
+    return raft.now_ms - follower.last_contact_ms + inherited_ms
 
 
 def is_silent_for(raft: "Raft", who: int, duration_ms: int) -> bool:
     """Leader: True if follower `who` (identity) has been silent for `duration_ms`, and has had the
     time to answer us: perhaps only the previous leader could not reach it."""
-    return not raft.heard_recently(who) and silence_ms(raft, who) >= duration_ms
+    return not raft.is_recently_active(who) and silence_ms(raft, who) >= duration_ms
 
 
 def report_if_due(raft: "Raft") -> None:
@@ -81,7 +81,7 @@ def inherit(raft: "State") -> None:
     """We have just become the leader: continue the timers of the last report."""
     report = raft.timer_report
     report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has left
-    if raft.heard_leader_ms - report.at_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms:
+    if raft.leader_contact_ms - report.at_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms:
         return  # heartbeats went on without reports, so all timers had stopped
     for at in range(0, len(report.data) - _RECORD_SIZE + 1, _RECORD_SIZE):
         who, kind, elapsed_ms = unpack_from("<IBI", report.data, at)

@@ -196,20 +196,21 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     removed = [v for v in raft.configuration.voters if v not in new.voters]
     if len(added) + len(removed) > 1:
         raise ValueError("one voter at a time: node %d can only rejoin as a learner" % member)
-    heard = [v for v in new.voters if v == raft.identity or _answers(raft, v)]
+    reachable = [v for v in new.voters if v == raft.identity or _has_acked_recently(raft, v)]
     if len(new.voters) > VOTERS_MAX:
         raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
-    if len(heard) < new.majority:
+    if len(reachable) < new.majority:
         raise ValueError(
-            "of the %d voters that there would be only %d are heard" % (len(new.voters), len(heard))
+            "of the %d voters that there would be only %d are reachable"
+            % (len(new.voters), len(reachable))
         )
     raft.send_in(0)
     return raft.append_own(CONFIGURATION, new.encode())
 
 
-def _answers(raft: "Raft", who: int) -> bool:
+def _has_acked_recently(raft: "Raft", who: int) -> bool:
     """True if `who` has recently answered this leader in its term."""
-    return raft.heard_recently(who) and raft.followers[who].heard_seq > 0
+    return raft.is_recently_active(who) and raft.followers[who].acked_seq > 0
 
 
 def order(raft: "Raft", member: int, role: int) -> int:
@@ -253,7 +254,7 @@ def adjust_voters(raft: "Raft") -> None:
 
 def _is_ready(raft: "Raft", who: int) -> bool:
     since_ms = raft.followers[who].caught_up_ms
-    if since_ms is None or not _answers(raft, who):
+    if since_ms is None or not _has_acked_recently(raft, who):
         return False
     return raft.now_ms - since_ms >= raft.settings.promote_ms
 

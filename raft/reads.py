@@ -93,7 +93,7 @@ class Reads:
         """The leader's answer."""
         for read in self._reads:
             is_asked = read.request == message.request and read.leader == message.src
-            if is_asked and message.heard_epoch == self.raft.epoch and self.raft.is_me(message):
+            if is_asked and message.dst_epoch == self.raft.epoch and self.raft.is_me(message):
                 read.index = message.index
                 read.term = message.term
         self.tick()
@@ -174,6 +174,6 @@ class Reads:
         dst, incarnation, epoch, request = asker
         message = self.raft.outbox.add(codes.READ_INDEX, dst, self.raft.term)
         message.dst_incarnation = incarnation
-        message.heard_epoch = epoch
+        message.dst_epoch = epoch
         message.request = request
         message.index = index

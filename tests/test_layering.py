@@ -161,7 +161,7 @@ def unnoticed_changes(text: str) -> list[str]:
             found.append(ast.unparse(node.func))
         elif isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
             found.append(ast.unparse(node))
-    core = re.compile(r"(^|\.)_?(raft|proposals|reads)\.(?!(is_current|heard_recently)$)")
+    core = re.compile(r"(^|\.)_?(raft|proposals|reads)\.(?!(is_current|is_recently_active)$)")
     return [name for name in found if core.search(name)]
 
 

@@ -78,10 +78,10 @@ class BrokerConnection:
         client = self._client
         for _ in range(_MESSAGES_A_TURN):
             # After a break, Mosquitto 2.0 sends more messages than we have asked for.
-            heard = client.turn(now_ms, len(self._wanted) < _QUEUE_MAX)
-            if heard is None:
+            message = client.turn(now_ms, len(self._wanted) < _QUEUE_MAX)
+            if message is None:
                 break
-            self._hear(now_ms, *heard)
+            self._on_message(now_ms, *message)
         if self._wanted:
             self._change(now_ms)
         if not client.has_room():
@@ -207,14 +207,14 @@ class BrokerConnection:
             one[1] = 0 if frames != one[0] or node == raft.me else one[1] + 1
             one[0] = frames
             is_new = one[2] is None
-            health = {"heard": one[1] < _SILENT}
-            if health["heard"]:
+            health = {"reachable": one[1] < _SILENT}
+            if health["reachable"]:
                 health["role"] = "leader" if node == raft.leader else "follower"
             state = "node/%d" % node
             self._tell_state(node, state, json.dumps(health))
             if is_new:
                 options = {
-                    "value_template": "{{ 'ON' if value_json.heard else 'OFF' }}",
+                    "value_template": "{{ 'ON' if value_json.reachable else 'OFF' }}",
                     "json_attributes_topic": self._base + state,
                     "device_class": "connectivity",
                     "entity_category": "diagnostic",
@@ -259,7 +259,7 @@ class BrokerConnection:
 
     # What comes from the broker.
 
-    def _hear(self, now_ms, topic, data, number):
+    def _on_message(self, now_ms, topic, data, number):
         """Any client of the broker can send anything here, and can add subscriptions to our
         session."""
         try:

@@ -199,7 +199,7 @@ class Gateway:
             self._tries = 0
             self._last = TRIES
         members = raft.configuration.voters + raft.configuration.learners
-        able = sorted([who & 0xFF for who in members if raft.heard_recently(who)])
+        able = sorted([who & 0xFF for who in members if raft.is_recently_active(who)])
         if server in able or server == raft.me:
             self._there_ms = now_ms
         if server and self._does_well(now_ms):
@@ -232,7 +232,7 @@ class Gateway:
             return now_ms - self._named_ms < _BROKER_MS
         return self._said & 0xFF == ACTIVE
 
-    def hear(self, who, word):
+    def on_report(self, who, word):
         """Leader: node `who` (id) reports `word`."""
         if who == self._named:
             self._said = self._last = word
@@ -261,7 +261,7 @@ class Gateway:
             word = ACTIVE | min(active_s, _ACTIVE_MAX_S) << 8
         self._tell_ms = now_ms + _TELL_MS
         if raft.role == codes.LEADER:
-            self.hear(raft.me, word)
+            self.on_report(raft.me, word)
         elif raft.leader != codes.NOBODY:
             order = self._replica.for_update().outbox.add(codes.ORDER, raft.leader, raft.term)
             order.request = 0
@@ -355,7 +355,7 @@ class Gateway:
         router.join()
         while not router.is_in():
             now_ms = replica.now_ms()
-            if is_needed and now_ms - max(began_ms, raft.heard_leader_ms) >= deaf_max_ms:
+            if is_needed and now_ms - max(began_ms, raft.leader_contact_ms) >= deaf_max_ms:
                 raise GatewayError(NEEDED)
             if now_ms - began_ms >= _ROUTER_MS:
                 raise GatewayError(NO_ROUTER, router.why_not())

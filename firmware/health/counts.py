@@ -12,7 +12,7 @@ from raftnow.raft.wire import DROP_REASONS
 REFUSED = ("replay", "unverified", "own", "no node", "contradiction", "late")
 # What firmware.radio.espnow.Radio.counts() returns, in this order.
 RADIO = (
-    "heard",  # frames taken from the receive buffer
+    "received",  # frames taken from the receive buffer
     "buffer full",  # frames that found no room in it
     "buffer lost",  # frames in it when it was damaged, or not read yet
     "buffer resets",

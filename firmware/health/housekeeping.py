@@ -43,8 +43,8 @@ class RadioCheck:
 
     def __init__(self, radio):
         self._radio = radio
-        self._heard = 0
-        self._heard_ms = 0
+        self._received = 0
+        self._received_ms = 0
 
     def failure(self, now_ms, may_be_alone=False):
         """What is wrong, None if nothing is. `may_be_alone`: it is normal to hear nobody now.
@@ -53,12 +53,12 @@ class RadioCheck:
         radio = self._radio
         if radio.is_silent:
             return "its radio sends nothing any more"
-        if radio.heard != self._heard:
-            self._heard = radio.heard
-            self._heard_ms = now_ms
-        if self._heard < _CLUSTER_FRAMES or may_be_alone:
+        if radio.received != self._received:
+            self._received = radio.received
+            self._received_ms = now_ms
+        if self._received < _CLUSTER_FRAMES or may_be_alone:
             return None
-        if now_ms - self._heard_ms >= _DEAF_MS:
+        if now_ms - self._received_ms >= _DEAF_MS:
             return "it has heard nobody for a minute"
         return None
 
@@ -74,12 +74,12 @@ class Garbage:
         self._free = free
         self._collect_now(0)
 
-    def collect_if_quiet(self, heard, is_quiet):
-        """`heard`: frames since boot; `is_quiet()`: True if nobody waits for this board."""
-        if heard >= self._due and is_quiet():
-            self._collect_now(heard)
+    def collect_if_quiet(self, received, is_quiet):
+        """`received`: frames since boot; `is_quiet()`: True if nobody waits for this board."""
+        if received >= self._due and is_quiet():
+            self._collect_now(received)
 
-    def _collect_now(self, heard):
+    def _collect_now(self, received):
         self._collect()
         # The next time is due when half of the heap is used: the other half is for busy times.
-        self._due = heard + self._free() // 2 // _GARBAGE_BYTES + 1
+        self._due = received + self._free() // 2 // _GARBAGE_BYTES + 1

@@ -63,7 +63,7 @@ class LaterGenerations:
         self._hashes = [cluster_hash(title(name, first + i)) for i in range(1, _KNOWN)]
         self._probe = None  # made when a later generation is first heard: it takes memory
 
-    def hear(self, length, now_ms):
+    def on_frame(self, length, now_ms):
         """A frame of another cluster has arrived. Raises MustRejoin, with an empty journal, if it
         proves that a later generation of ours has a leader."""
         cluster = self._radio.frame[2] | self._radio.frame[3] << 8
@@ -71,7 +71,7 @@ class LaterGenerations:
             return
         if self._probe is None:
             self._probe = Probe(self._codec, self._radio, self._chip)
-        answer = self._probe.hear(cluster, length, self._raft, now_ms)
+        answer = self._probe.on_frame(cluster, length, self._raft, now_ms)
         if answer == _ASKED and self._channels is not None:
             self._channels.stay(now_ms)
         if answer == _HAS_LEADER:
@@ -96,7 +96,7 @@ class Probe:
         self._has_held_back = False
         self._message = codes.Message()
 
-    def hear(self, cluster, length, raft, now_ms):
+    def on_frame(self, cluster, length, raft, now_ms):
         """What the radio's frame, whose header names the later generation `cluster`, says about it:
         _NOTHING, _ASKED or _HAS_LEADER."""
         self._codec.cluster = cluster

@@ -45,7 +45,7 @@ _LATE_MS = const(300)
 
 
 class Channels:
-    """The driver calls `tick`, and `hear` for DISCOVER and ANNOUNCE. Times are the driver's.
+    """The driver calls `tick`, and `on_frame` for DISCOVER and ANNOUNCE. Times are the driver's.
 
     Args:
         raft: The core.
@@ -203,7 +203,7 @@ class Channels:
 
     # What is heard.
 
-    def hear(self, message, now_ms):
+    def on_frame(self, message, now_ms):
         """Handle a DISCOVER or an ANNOUNCE."""
         if message.type == codes.DISCOVER:
             self._on_discover(message, now_ms)

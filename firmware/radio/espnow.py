@@ -51,7 +51,7 @@ class Radio:
 
     def __init__(self, channel, rxbuf_bytes=RXBUF_BYTES, txpower=20, rate=FAST):
         self.frame = bytearray(espnow.MAX_DATA_LEN)
-        self.heard = 0
+        self.received = 0
         self.resets = 0
         self.sent = 0
         self.busy = 0
@@ -120,7 +120,7 @@ class Radio:
         self.espnow.active(False)
         self._whole = 0
         self._is_odd = False
-        self._lost = self.espnow.stats()[3] - self.heard
+        self._lost = self.espnow.stats()[3] - self.received
         self.espnow.config(rxbuf=self._rxbuf_bytes)
         self.espnow.active(True)
         numbers = espnow.RATE_6M, espnow.RATE_1M, espnow.RATE_LORA_250K
@@ -162,7 +162,7 @@ class Radio:
         except (ValueError, OSError):
             length = 0
         if length:
-            self.heard += 1
+            self.received += 1
             self._whole -= 1
             if len(self._senders) > _SENDERS_MAX:
                 self._forget_senders()
@@ -174,7 +174,7 @@ class Radio:
         """The number of complete frames in the receive buffer."""
         if not self.espnow.any():  # takes no memory, unlike stats()
             return 0
-        self._whole = (self.espnow.stats()[3] - self.heard - self._lost) & _COUNT
+        self._whole = (self.espnow.stats()[3] - self.received - self._lost) & _COUNT
         if self._whole:
             self._is_odd = False
         elif self._is_odd:
@@ -236,7 +236,15 @@ class Radio:
     def counts(self):
         """Numbers since boot, as firmware.health.counts.RADIO names them."""
         full = self.espnow.stats()[4]  # frames that found the receive buffer full
-        return self.heard, full, max(0, self._lost), self.resets, self.sent, self.busy, self.failed
+        return (
+            self.received,
+            full,
+            max(0, self._lost),
+            self.resets,
+            self.sent,
+            self.busy,
+            self.failed,
+        )
 
 
 def random_below(n):

@@ -17,7 +17,7 @@ class Neighbours:
     """Missed frames show as gaps in the `count` of their senders."""
 
     def __init__(self):
-        self._heard = {}  # id: [epoch, count, RSSI * _SMOOTH, heard, missed]
+        self._senders = {}  # id: [epoch, count, RSSI * _SMOOTH, heard, missed]
         self.is_listening = False  # until then, the driver skips frames that are for others
 
     def listen(self) -> None:
@@ -28,10 +28,10 @@ class Neighbours:
         """An authentic frame was heard, with `rssi` dBm."""
         if message.type == DISCOVER or message.type == ANNOUNCE:
             return  # they have a `count` of their own (raft.wire.Codec)
-        one = self._heard.get(message.src)
+        one = self._senders.get(message.src)
         if one is None:
-            if len(self._heard) < _MAX:
-                self._heard[message.src] = [message.epoch, message.count, rssi * _SMOOTH, 1, 0]
+            if len(self._senders) < _MAX:
+                self._senders[message.src] = [message.epoch, message.count, rssi * _SMOOTH, 1, 0]
             return
         gap = message.count - one[1] - 1 & 0xFF
         if message.epoch != one[0]:
@@ -47,12 +47,12 @@ class Neighbours:
 
     def count(self, src):
         """A number that changes with each frame that is heard from node `src`."""
-        return self._heard[src][3] if src in self._heard else 0
+        return self._senders[src][3] if src in self._senders else 0
 
     def encode(self):
-        data = bytearray(_SIZE * len(self._heard))
-        for at, src in enumerate(sorted(self._heard)):
-            one = self._heard[src]
+        data = bytearray(_SIZE * len(self._senders))
+        for at, src in enumerate(sorted(self._senders)):
+            one = self._senders[src]
             pack_into("<BbHH", data, _SIZE * at, src, one[2] // _SMOOTH, one[3], min(one[4], _FULL))
         return bytes(data)
 
@@ -63,6 +63,6 @@ def decode(data):
         raise ValueError("not a table of neighbours: %d bytes" % len(data))
     found = {}
     for at in range(0, len(data), _SIZE):
-        src, rssi, heard, missed = unpack_from("<BbHH", data, at)
-        found[src] = rssi, heard, missed
+        src, rssi, received, missed = unpack_from("<BbHH", data, at)
+        found[src] = rssi, received, missed
     return found

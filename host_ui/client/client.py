@@ -348,7 +348,7 @@ class Client:
             if message.type == STATUS:
                 heard.database = self._reads.answered(message, len(heard.frame), now_ms)
             elif message.type == OUTCOME:
-                to = (message.dst_incarnation, message.heard_epoch)
+                to = (message.dst_incarnation, message.dst_epoch)
                 is_ours = to == (self.codec.incarnation, self.codec.epoch)
                 if is_ours and not self._reads.refused(message, now_ms):
                     self._commands.outcome(message, now_ms)

@@ -170,7 +170,7 @@ class Model:
             unpack(core, packed, self._durable)
         known = leader.followers[identity(follower.me, 1)]
         # Assume the worst: the follower has answered everything, and the last repair was lost.
-        known.heard_seq = known.matched_seq = known.repair_seq = self._seq
+        known.acked_seq = known.matched_seq = known.repair_seq = self._seq
         for _ in range(_EXCHANGES):
             self._seq += 1
             leader.append_left(self._seq)
@@ -200,7 +200,7 @@ class Model:
         message = self._message
         message.type, message.src, message.term, values, entries = frame
         message.dst = EVERYONE if message.type in (APPEND, VOTE_REQUEST) else core.me
-        message.heard_seq = self._seq
+        message.acked_seq = self._seq
         message.incarnation = message.dst_incarnation = 1
         message.sender = identity(message.src, 1)
         for name, value in zip(_FIELDS[message.type], values, strict=True):
@@ -209,7 +209,7 @@ class Model:
         message.ack_mask = _ALL  # all send an ack; as any may get lost, that covers fewer acks, too
         message.entries = list(entries)
         if message.type == VOTE_REQUEST:
-            core.heard_leader_ms = -_LONG
+            core.leader_contact_ms = -_LONG
         if not core.step(message, 0):
             raise Broken("node %d refuses a frame of another node: %s" % (core.me, frame))
 
@@ -322,7 +322,7 @@ def unpack(core, packed, durable):
     core.configuration_index = 1 if entries else 0
     core.append_seq = core.first_seq = 0
     core.now_ms = 0
-    core.heard_leader_ms = core.promised_until_ms = core.no_vote_until_ms = -_LONG
+    core.leader_contact_ms = core.promised_until_ms = core.no_vote_until_ms = -_LONG
     core.election_at_ms = core.heartbeat_at_ms = core.transfer_until_ms = _LONG
 
 

@@ -110,7 +110,7 @@ def sent(one):
 def outcome(node, one, command, code, index=0, term=0, **fields):
     given = {
         "dst_incarnation": one.codec.incarnation,
-        "heard_epoch": one.codec.epoch,
+        "dst_epoch": one.codec.epoch,
         "request": command.request,
         **fields,
     }
@@ -351,7 +351,7 @@ def test_outcomes_that_are_final(code, state):
     assert command.state == state and command.text
 
 
-@pytest.mark.parametrize("fields", [{"heard_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
+@pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
 def test_an_outcome_for_another_client_answers_nothing(fields):
     one, node = client(), FakeNode(3)
     opened(one, node)

@@ -30,8 +30,8 @@ def append(entries, prev_index=0, prev_term=0, term=1, **fields):
     return told(APPEND, 1, term, **said)
 
 
-def ack(src, index, term=1, flags=SUCCESS, dst=1, heard_seq=0):
-    return told(ACK, src, term, dst=dst, flags=flags, index=index, heard_seq=heard_seq)
+def ack(src, index, term=1, flags=SUCCESS, dst=1, acked_seq=0):
+    return told(ACK, src, term, dst=dst, flags=flags, index=index, acked_seq=acked_seq)
 
 
 def follower(nodes=5, entries=1, durable_index=1, ack_mask=0):
@@ -173,7 +173,7 @@ def test_what_is_replaced_was_not_equal():
     table, raft = follower(entries=3, durable_index=0)
     assert raft.ack_state.matched_index == 3
     raft.leader = NOBODY
-    raft.heard_leader_ms = -LONG_MS
+    raft.leader_contact_ms = -LONG_MS
     raft.log._entries[1] = raft.log._entries[2] = (0, COMMAND, b"older")
     lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
     hear(table, told(CATCH_UP, 2, 1, dst=5, **lent))
@@ -206,7 +206,7 @@ def test_who_is_asked_first_answers_at_once_and_the_next_a_slot_later():
                 assert sent(table) == []
                 pass_ms(table, SLOT_MS, me)
             answer = sent(table)[0]
-            assert (answer.src, answer.index, answer.heard_seq) == (me, 1, seq)
+            assert (answer.src, answer.index, answer.acked_seq) == (me, 1, seq)
             assert answer.flags & SUCCESS
 
 
@@ -324,16 +324,16 @@ def test_the_leader_counts_acks_that_others_pass_on():
     follower = table[1].followers[name(2)]
     assert table[1].commit_index == table[1].log.last_index
     assert follower.match_index > table[1].log.last_index - 4
-    assert follower.heard_ms > table.now_ms - 4 * 50
+    assert follower.last_contact_ms > table.now_ms - 4 * 50
 
 
 def test_only_an_answer_to_the_same_frame_is_passed_on():
     """The leader takes it for one that it has heard: as a sign of life, and for its lease. It reads
     the bits by its own configuration."""
-    promise = {"index": 1, "flags": SUCCESS | PROMISED, "heard_seq": 1}
+    promise = {"index": 1, "flags": SUCCESS | PROMISED, "acked_seq": 1}
     for other, configuration_index, passed_on in (
         ({}, 1, 0b00010),
-        ({"heard_seq": 0}, 1, 0),
+        ({"acked_seq": 0}, 1, 0),
         ({"flags": SUCCESS}, 1, 0),
         ({"index": 0}, 1, 0),
         ({}, 9, 0),
@@ -351,7 +351,7 @@ def test_who_has_answered_does_not_hold_what_comes_later():
     table, raft = follower(ack_mask=0b10010)
     pass_ms(table, SLOT_MS)
     hear(table, append([], 1, 1, seq=6, ack_mask=0b10010))
-    hear(table, ack(2, 1, flags=SUCCESS | PROMISED, heard_seq=6))
+    hear(table, ack(2, 1, flags=SUCCESS | PROMISED, acked_seq=6))
     hear(table, append([ENTRY], 1, 1, seq=5))
     pass_ms(table, SLOT_MS)
     assert [(answer.index, answer.overheard) for answer in sent(table)][-1] == (2, 0)
@@ -364,7 +364,7 @@ def test_a_leader_reads_no_bits_of_another_configuration():
     before = raft.followers[name(2)].match_index
     raft.log.append((raft.term, COMMAND, set_command(0, 1)))
     passed_on = told(ACK, 3, raft.term, flags=SUCCESS, index=before + 1, overheard=0b00010)
-    passed_on.heard_epoch = passed_on.heard_seq = 0
+    passed_on.dst_epoch = passed_on.acked_seq = 0
     raft.configuration_index = before + 2
     raft.step(passed_on, table.now_ms)
     assert raft.followers[name(2)].match_index == before
@@ -382,8 +382,8 @@ def test_several_that_lack_the_same_get_it_with_one_frame():
     table[1].propose(set_command(0, 1))
     beat(table)
     table.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
-    gap = told(ACK, 4, table[1].term, flags=0, index=1, entry_term=1, heard_epoch=1)
-    gap.heard_seq = table[1].append_seq
+    gap = told(ACK, 4, table[1].term, flags=0, index=1, entry_term=1, dst_epoch=1)
+    gap.acked_seq = table[1].append_seq
     table[1].step(gap, table.now_ms)
     table.cut = set()
     table.flush(1)
@@ -409,13 +409,13 @@ def test_nothing_new_while_a_majority_lacks_what_was_sent():
     assert table[1].sent_index == sent_index + 1
 
 
-def lacks(table, who, index, heard_seq=None):
+def lacks(table, who, index, acked_seq=None):
     """Follower `who` tells leader 1 that it has only the entries up to `index`. Returns the frames
     with entries that follow: (dst, first index, last index, whether it is to answer)."""
     leader = table[1]
-    gap = told(ACK, who, leader.term, flags=0, index=index, heard_epoch=1)
+    gap = told(ACK, who, leader.term, flags=0, index=index, dst_epoch=1)
     gap.entry_term = leader.log.term_at(index)
-    gap.heard_seq = leader.append_seq if heard_seq is None else heard_seq
+    gap.acked_seq = leader.append_seq if acked_seq is None else acked_seq
     table.cut = set()
     del table.frames[:]
     leader.step(gap, table.now_ms)
@@ -446,10 +446,10 @@ def test_only_who_has_heard_something_newer_can_miss_a_repair():
     table.cut = {(1, 4)}
     table[1].propose(set_command(0, 1))
     beat(table)
-    heard_seq = table[1].append_seq
+    acked_seq = table[1].append_seq
     assert len(lacks(table, 4, 1)) == 1
     table.now_ms += 100
-    assert lacks(table, 4, 1, heard_seq) == []
+    assert lacks(table, 4, 1, acked_seq) == []
     table.cut = {(1, 4)}
     beat(table)
     assert len(lacks(table, 4, 1)) == 1
@@ -465,8 +465,8 @@ def test_a_leader_that_is_deposed_does_not_say_that_it_has_written():
         beat(table)
         table.cut = set()
         leader.propose(set_command(0, 2))
-        gap = told(ACK, 4, leader.term, flags=0, index=1, entry_term=1, heard_epoch=1)
-        gap.heard_seq = leader.append_seq
+        gap = told(ACK, 4, leader.term, flags=0, index=1, entry_term=1, dst_epoch=1)
+        gap.acked_seq = leader.append_seq
         leader.step(gap, table.now_ms)
         if deposed:
             beat_of_3 = told(APPEND, 3, leader.term + 1, seq=1, entries=[(2, NOOP, b"")])

@@ -23,7 +23,7 @@ def alone(table):
     table.wait(3 * LONG_MS)
     for me in table.voters:
         table[me].become_follower(table[me].term, NOBODY)
-        table[me].heard_leader_ms = table.now_ms - 3 * LONG_MS
+        table[me].leader_contact_ms = table.now_ms - 3 * LONG_MS
 
 
 def stands(table, me, *at):
@@ -80,7 +80,7 @@ def test_only_a_log_that_is_more_up_to_date_is_taken_over():
 
 def test_nothing_is_sent_while_a_leader_is_heard_or_was_recently():
     table = constrained()
-    table[2].heard_leader_ms = table.now_ms - 2 * table[2].settings.election_max_ms + 1
+    table[2].leader_contact_ms = table.now_ms - 2 * table[2].settings.election_max_ms + 1
     assert stands(table, 3, 2) == []
     table = constrained()
     table[2].leader = 1
@@ -107,7 +107,7 @@ def test_who_sends_is_asked_again_where_the_logs_part_earlier():
     table[3].step(message, table.now_ms)
     table.flush(3)
     answers = [table.read(f) for _, dst, f in table.frames if f[1] == ACK and dst == 2]
-    assert [a.heard_seq for a in answers] == [0]
+    assert [a.acked_seq for a in answers] == [0]
     assert answers[0].index < message.prev_index
 
 

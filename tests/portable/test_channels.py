@@ -56,7 +56,7 @@ class ChannelNode:
     def announce(self, channel, data, index=0, src=2):
         self.said += 1
         said = {"channel": channel, "index": index, "data": data, "seq": self.said}
-        self.channels.hear(told(ANNOUNCE, src, **said), self.now)
+        self.channels.on_frame(told(ANNOUNCE, src, **said), self.now)
 
 
 def test_a_node_without_a_leader_visits_all_channels_and_returns_home_between():
@@ -163,7 +163,7 @@ def test_recorded_frames_of_a_collector_do_not_end_the_search_for_it():
     def announce_here(data):
         call = told(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=node.now)
         calls.append(call)
-        node.channels.hear(call, node.now)
+        node.channels.on_frame(call, node.now)
 
     announce_here(b"")
     announce_here(echo(told(DISCOVER, 1, seq=node.now)))
@@ -173,5 +173,5 @@ def test_recorded_frames_of_a_collector_do_not_end_the_search_for_it():
             node.raft.election_at_ms = node.now + 500
             node.run(1)
             looks += node.channel != 1
-        node.channels.hear(calls[-1], node.now)
+        node.channels.on_frame(calls[-1], node.now)
     assert looks > 100

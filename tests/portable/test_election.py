@@ -128,7 +128,7 @@ def test_an_old_leader_learns_its_fate_from_an_answer():
     assert table[1].role == LEADER and table[1].term == 1
     table.cut = set()
     for follower in table[1].followers.values():
-        follower.heard_ms = table.now_ms
+        follower.last_contact_ms = table.now_ms
     table.tick(50, [1])
     table.settle()
     assert table[1].role == FOLLOWER and table[1].term == 2
@@ -294,12 +294,12 @@ def waits_ms(gaps_ms):
     """How long follower 2 waits for a leader whose heartbeats came with these silences between."""
     table = Table(3)
     raft = table[2]
-    raft.heard_leader_ms = table.now_ms
+    raft.leader_contact_ms = table.now_ms
     raft.ack_state.leader = name(1)
     for silence_ms in gaps_ms:
         table.now_ms += silence_ms
         raft.now_ms = table.now_ms
-        raft.hear_leader(name(1), 0)
+        raft.note_leader_contact(name(1), 0)
     return raft.election_at_ms - table.now_ms
 
 

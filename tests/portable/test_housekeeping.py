@@ -47,7 +47,7 @@ def test_after_a_minute_crashes_are_forgotten_once():
 
 
 class Radio:
-    heard = 0
+    received = 0
     is_silent = False
 
 
@@ -64,13 +64,13 @@ def test_a_node_that_hears_nobody_restarts_once():
     check = RadioCheck(radio)
     for now_ms in range(0, 86_400_000, 60_000):
         assert check.failure(now_ms) is None, "no cluster was there since it has started"
-        radio.heard += now_ms % 300_000 == 0  # a sensor next door
+        radio.received += now_ms % 300_000 == 0  # a sensor next door
     check = RadioCheck(radio)
-    radio.heard = 1200
+    radio.received = 1200
     assert check.failure(200_000) is None and check.failure(259_999) is None
     assert check.failure(260_000, may_be_alone=True) is None
     assert "heard nobody" in check.failure(260_000)
-    radio.heard += 1
+    radio.received += 1
     assert check.failure(260_010) is None
 
 
@@ -94,10 +94,10 @@ def test_garbage_is_collected_in_quiet_moments_before_the_heap_is_full():
     heap = Heap(120_000)
     garbage = Garbage(heap.collect, heap.free)
     least = heap.left
-    for heard in range(1, 10_000):
+    for received in range(1, 10_000):
         heap.left -= 1200
         least = min(least, heap.left)
-        garbage.collect_if_quiet(heard, lambda heard=heard: heard % 10 == 0)
+        garbage.collect_if_quiet(received, lambda received=received: received % 10 == 0)
     assert 40_000 < least < 70_000
     assert 120 < heap.collections < 250
 
@@ -105,8 +105,8 @@ def test_garbage_is_collected_in_quiet_moments_before_the_heap_is_full():
 def test_no_garbage_is_collected_while_somebody_waits_or_if_there_is_little():
     heap = Heap(120_000)
     garbage = Garbage(heap.collect, heap.free)
-    for heard in range(1000):
-        garbage.collect_if_quiet(heard, lambda: False)
+    for received in range(1000):
+        garbage.collect_if_quiet(received, lambda: False)
     garbage = Garbage(heap.collect, heap.free)
     for _ in range(1000):
         garbage.collect_if_quiet(0, lambda: True)

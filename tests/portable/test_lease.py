@@ -72,7 +72,7 @@ def quiet(table):
     """Nobody sends anything for a long time, and node 1 still leads."""
     table.wait(LONG_MS)
     for follower in table[1].followers.values():
-        follower.heard_ms = table.now_ms
+        follower.last_contact_ms = table.now_ms
         follower.promises = False
 
 
@@ -135,9 +135,9 @@ def test_only_acks_that_promise_count():
     table = led()
     heartbeat(table)
     seq = table[1].append_seq
-    ack = told(ACK, 2, 1, heard_epoch=1, heard_seq=seq, flags=SUCCESS, index=1)
+    ack = told(ACK, 2, 1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
     table[1].step(ack, table.now_ms)
-    assert table[1].followers[name(2)].heard_seq == ack.heard_seq and not table[1].lease_holds()
+    assert table[1].followers[name(2)].acked_seq == ack.acked_seq and not table[1].lease_holds()
 
 
 def test_a_promise_longer_than_it_keeps_is_not_given():
@@ -192,7 +192,7 @@ def test_it_stays_void_for_the_rest_of_the_term_when_the_transfer_is_given_up():
         assert not table[1].lease_holds()
     table.cut = set()
     for follower in table[1].followers.values():
-        follower.heard_ms = 0
+        follower.last_contact_ms = 0
     table.tick(50, [1])
     table.elect(1)
     hear(table, answers(table, heartbeat(table), 2))

@@ -141,8 +141,8 @@ def test_a_change_that_leaves_no_majority_that_is_heard_is_refused():
     table = led()
     table.isolate(2)
     table.beat(1, 8)
-    assert table[1].role == LEADER and table[1].heard_recently(name(3))
-    assert "heard" in str(raises(ValueError, order, table[1], 3, REMOVED))
+    assert table[1].role == LEADER and table[1].is_recently_active(name(3))
+    assert "reachable" in str(raises(ValueError, order, table[1], 3, REMOVED))
     assert table[1].role == LEADER and table[1].configuration_index == 1
     table.order(1, 2, REMOVED)
     assert roles(table, 3)[1] == (2, REMOVED), "the one that is silent may go"
@@ -154,7 +154,7 @@ def test_a_node_that_never_answered_this_leader_is_not_heard():
     table.wins(2, 3)
     table[2].commit_index = table[2].log.last_index  # as if it had heard acks, and then
     for who in table[2].followers:
-        assert table[2].heard_recently(who) and table[2].followers[who].heard_seq == 0
+        assert table[2].is_recently_active(who) and table[2].followers[who].acked_seq == 0
     raises(ValueError, order, table[2], 1, LEARNER)
 
 
@@ -176,7 +176,7 @@ def test_an_ack_that_waited_shows_nothing_of_now():
     table.now_ms += table[1].settings.election_max_ms + 1
     for frame in acks:
         table.hand(1, frame)
-    assert acks and not table[1].heard_recently(name(3))
+    assert acks and not table[1].is_recently_active(name(3))
     raises(ValueError, order, table[1], 2, LEARNER)
 
 
@@ -392,7 +392,7 @@ def test_a_learner_that_lags_is_not_promoted():
     follower = table[1].followers[name(3)]
     for _ in range(30):
         ack = told(ACK, 3, 1, flags=SUCCESS, index=follower.match_index)
-        ack.heard_epoch, ack.heard_seq = 1, table[1].append_seq
+        ack.dst_epoch, ack.acked_seq = 1, table[1].append_seq
         while table[1].log.last_index - follower.match_index < lag:
             table[1].append_own(NOOP, b"")
         table.cut = {(3, 1), (1, 3)}

@@ -173,7 +173,7 @@ def test_an_index_of_an_older_term_that_came_to_nothing_is_not_waited_for():
     answers = ask(table, 3)
     table.frames.clear()
     index = table[1].log.last_index + 9
-    message = told(READ_INDEX, 1, 1, heard_epoch=1, dst=3, request=1, index=index)
+    message = told(READ_INDEX, 1, 1, dst_epoch=1, dst=3, request=1, index=index)
     table.members[3].reads.on_read_index(message)
     table.isolate(1)
     assert answers == []
@@ -200,7 +200,7 @@ def test_an_answer_of_an_earlier_boot_or_read_or_for_a_namesake_is_none():
     answers = ask(table, 3)
     table.frames.clear()
     for incarnation, epoch, request in ((1, 0, 1), (1, 1, 2), (2, 1, 1)):
-        message = told(READ_INDEX, 1, heard_epoch=epoch, dst=3, request=request, index=1)
+        message = told(READ_INDEX, 1, dst_epoch=epoch, dst=3, request=request, index=1)
         message.dst_incarnation = incarnation
         table.members[3].reads.on_read_index(message)
     assert answers == []

@@ -32,9 +32,9 @@ def state(raft):
 
 def refuses(raft, message, now_ms):
     """It is ignored: there is no answer, and no timer is reset."""
-    before = state(raft) + (raft.election_at_ms, raft.heard_leader_ms, raft.outbox.waiting)
+    before = state(raft) + (raft.election_at_ms, raft.leader_contact_ms, raft.outbox.waiting)
     refused = raft.step(message, now_ms) is False
-    after = state(raft) + (raft.election_at_ms, raft.heard_leader_ms, raft.outbox.waiting)
+    after = state(raft) + (raft.election_at_ms, raft.leader_contact_ms, raft.outbox.waiting)
     return refused and after == before
 
 

@@ -225,8 +225,8 @@ def test_a_refusal_that_comes_behind_later_acks_is_old_news():
     raft = table[1]
     table.write(1, set_command(0, 1))
     follower = raft.followers[name(2)]
-    match_index, heard_seq = follower.match_index, follower.heard_seq
-    refusal = told(ACK, 2, 1, heard_epoch=1, heard_seq=heard_seq - 1, index=1, entry_term=1)
+    match_index, acked_seq = follower.match_index, follower.acked_seq
+    refusal = told(ACK, 2, 1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1)
     refusal.dst = 1
     raft.step(refusal, table.now_ms)
     assert follower.match_index == match_index == 2 and not follower.is_behind()

@@ -221,7 +221,7 @@ def test_the_refusal_of_an_old_frame_is_no_gap_report():
         table.write(1, set_command(0, value))
     table.now_ms += 50
     for follower in table[1].followers.values():
-        follower.heard_ms = table.now_ms
+        follower.last_contact_ms = table.now_ms
     table.tick(0, [1])
     late = [f for f in table.frames if f[1] == 2][0][2]
     table.frames[:] = []

@@ -42,7 +42,7 @@ class Caller:
 
     def hear(self, frame):
         if self.on and self.world.nodes[frame[4]].channel == self.channel:
-            self.finder.heard(frame, len(frame), self.now_ms())
+            self.finder.on_frame(frame, len(frame), self.now_ms())
 
     def tick(self, _):
         if self.on:
@@ -185,7 +185,7 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
         if channel != 1:
             move(world, channel)
         for _ in range(200):
-            collector.finder.heard(beside[-1], len(beside[-1]), collector.now_ms())
+            collector.finder.on_frame(beside[-1], len(beside[-1]), collector.now_ms())
             world.run(50)
         assert collector.channel == channel
 

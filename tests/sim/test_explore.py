@@ -108,7 +108,7 @@ def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
     as an old one."""
 
     def refuses_still(raft, follower, message):
-        return message.heard_seq > raft.first_seq and message.index > follower.match_index
+        return message.acked_seq > raft.first_seq and message.index > follower.match_index
 
     monkeypatch.setattr(replication, "_refuses_still", refuses_still)
     caught("progress: leader 1 does not bring node", {"timeout": 1})

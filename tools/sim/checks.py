@@ -71,7 +71,7 @@ _FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
 # attacker plays questions back.
 _SAYS = {
     APPEND: ("dst", "prev_index", "prev_term", "entries"),
-    ACK: ("dst", "heard_epoch", "heard_seq", "flags", "index"),
+    ACK: ("dst", "dst_epoch", "acked_seq", "flags", "index"),
     VOTE_REQUEST: ("dst", "last_index", "last_term", "flags"),
 }
 

@@ -119,7 +119,7 @@ class Endurance:
                 world.at(world.now_us, answer, frame)
 
         def answer(frame):
-            finder.heard(frame, len(frame), int(world.now_ms))
+            finder.on_frame(frame, len(frame), int(world.now_ms))
 
         world.hear_all(hear)
         while world.now_ms < end_ms:
