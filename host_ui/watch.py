@@ -81,10 +81,10 @@ def watch(
 
 
 def judged(history: History) -> Iterator[str]:
-    """Yield lines: which promises of Raft hold in `history`, and the frames behind each alarm."""
+    """Yield lines: which invariants of Raft hold in `history`, and the frames behind each alarm."""
     judge = history.model.judge
-    for name, promise in PROPERTIES.items():
-        yield "%s %-21s %s" % ("✘" if name in judge.broken else "✔", name, promise)
+    for name, invariant in PROPERTIES.items():
+        yield "%s %-21s %s" % ("✘" if name in judge.broken else "✔", name, invariant)
     for alarm in judge.alarms:
         yield "✘ %s: %s" % (alarm.property, alarm.text)
         for claim in (alarm.one, alarm.other):

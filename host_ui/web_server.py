@@ -1,4 +1,4 @@
-"""The page of a cluster for browsers on this computer, or on others, too.
+"""The web UI of a cluster for browsers on this computer, or on others, too.
 
 Another page in the same browser can neither read nor change the cluster: its requests say where it
 comes from (Origin), or ask for a name that is none of ours (Host, after DNS rebinding).
@@ -19,14 +19,14 @@ from aiohttp import WSMsgType, web
 
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.watch import PUMP_S, Watch
-from raftnow.host_ui.web_ui.presenter import Page
+from raftnow.host_ui.web_ui.presenter import Presenter
 
 FILES = Path(__file__).with_name("web_ui")
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 COOKIE = "raftnow"
 PAGES_MAX = 16  # that look at the same time
 ORDER_MAX = 10_000  # bytes
-PICTURE_S = 0.05
+REFRESH_S = 0.05
 GUESS_S = 1  # between two wrong passwords
 
 
@@ -122,23 +122,23 @@ class Server:
             await browser.close(code=1013, message=text)
             return browser
         self._pages += 1
-        page = Page(self._watch.link, self._watch.live)
-        drawing = asyncio.create_task(self._draw(browser, page))
+        presenter = Presenter(self._watch.link, self._watch.live)
+        drawing = asyncio.create_task(self._draw(browser, presenter))
         try:
             async for message in browser:
                 if message.type == WSMsgType.TEXT:
-                    obey(page, message.data)
+                    obey(presenter, message.data)
         finally:
             self._pages -= 1
             drawing.cancel()
         return browser
 
-    async def _draw(self, browser, page):
+    async def _draw(self, browser, presenter):
         with contextlib.suppress(ConnectionError):  # it has gone
             await browser.send_json({"about": {"name": self._name}})
             while True:
-                await browser.send_json({"picture": page.picture()})
-                await asyncio.sleep(PICTURE_S)
+                await browser.send_json({"viewState": presenter.view_state()})
+                await asyncio.sleep(REFRESH_S)
 
 
 def is_ours(host: str) -> bool:
@@ -151,10 +151,10 @@ def is_ours(host: str) -> bool:
     return name.lower() in ("localhost", own, own + ".local")
 
 
-def obey(page: Page, text: str) -> None:
+def obey(presenter: Presenter, text: str) -> None:
     """Do what a browser has sent, whatever that is."""
     with contextlib.suppress(AttributeError, TypeError, ValueError, RecursionError):
-        page.obey(json.loads(text, parse_constant=int))  # which takes no NaN
+        presenter.obey(json.loads(text, parse_constant=int))  # which takes no NaN
 
 
 def _same(told, secret):

@@ -250,7 +250,7 @@ def screenshots():
         screenshots.take(screenshots.FOLDER)
         film.shoot(screenshots.FOLDER / film.NAME)
         browsing.take(screenshots.FOLDER)
-    except (browsing.NoBrowser, screenshots.PictureError) as error:
+    except (browsing.NoBrowser, screenshots.ScreenshotError) as error:
         fail(str(error))
 
 

@@ -3,7 +3,7 @@
     with Link("127.0.0.1", 5310, "demo", key) as link:
         print(link.set(None, 3, 42, 5).text)
 
-The window uses the same class, and calls `pump()` regularly.
+The viewer uses the same class, and calls `pump()` regularly.
 """
 
 import contextlib

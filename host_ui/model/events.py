@@ -1,4 +1,4 @@
-"""Events of the cluster in words, and the marks for frames in the picture. No Qt."""
+"""Events of the cluster in words, and the marks for frames in the topology view. No Qt."""
 
 from dataclasses import dataclass
 
@@ -26,7 +26,7 @@ class Event:
 
 @dataclass(slots=True, frozen=True)
 class Mark:
-    """A frame that the picture shows; `dst` None: it is for all nodes."""
+    """A frame that the topology view shows; `dst` None: it is for all nodes."""
 
     at_ms: int
     type: int

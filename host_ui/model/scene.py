@@ -1,4 +1,5 @@
-"""The picture of a cluster as plain data: the window and the page in a browser draw it. No Qt."""
+"""The topology view of a cluster as plain data: the viewer and the web UI in a browser draw it. No
+Qt."""
 
 from typing import Any, NamedTuple
 
@@ -33,7 +34,7 @@ _SIGNS |= {FORWARD: "change", OUTCOME: "change"}
 
 
 def sign_of(mark: Mark) -> str:
-    """The kind of a frame in the picture, one of host_ui.viewer.moving_marks.SIGNS."""
+    """The kind of a frame in the topology view, one of host_ui.viewer.moving_marks.SIGNS."""
     if mark.type == APPEND:
         return "entry" if mark.loaded else "heartbeat"
     return _SIGNS.get(mark.type, "other")

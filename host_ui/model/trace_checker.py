@@ -1,4 +1,4 @@
-"""Checks from the frames alone whether the cluster keeps Raft's promises. No Qt, clock or socket.
+"""Checks from the frames alone whether the cluster keeps Raft's invariants. No Qt, clock or socket.
 
 `Judge.take` takes frames, live, from a recording or from the simulator, and returns alarms. Each
 authentic frame says something that stays true for ever: for whom its sender votes in a term, or
@@ -6,7 +6,7 @@ which entry is at an index of its log. An alarm is two frames that contradict ea
 not matter in which order frames arrive, or whether somebody sends a recorded frame again. Only the
 terms of a node are compared in the order in which it sent them, (epoch, seq).
 
-The simulator checks the same promises (tools/sim/checks.py), and sees the state of all nodes. The
+The simulator checks the same invariants (tools/sim/checks.py), and sees the state of all nodes. The
 judge only knows the frames that were heard. Its memory is bounded.
 """
 
@@ -83,7 +83,7 @@ class Judge:
     frames: int = 0
     missed: int = 0  # frames that nodes sent, and that were not heard
     alarms: deque[Alarm] = field(default_factory=lambda: deque(maxlen=ALARMS_MAX))
-    broken: dict[str, str] = field(default_factory=dict)  # promise: the text of its last alarm
+    broken: dict[str, str] = field(default_factory=dict)  # invariant: the text of its last alarm
     alarm_count: int = 0  # also of alarms that are forgotten
 
     def take(self, heard: HeardFrame) -> Sequence[Alarm]:
@@ -194,7 +194,7 @@ class Judge:
 
     def _claim(self, name, book, key, value, source, text):
         """Note in `book` that `key` has `value`, for ever; return True if that is new. Another
-        value than before breaks the promise `name`; `text(value)` is for the alarm."""
+        value than before breaks the invariant `name`; `text(value)` is for the alarm."""
         known = book.get(key)
         if known is None:
             book[key] = (value, source)

@@ -1,4 +1,4 @@
-"""Opens the window for a cluster, a recording or a lesson, and waits until it is closed."""
+"""Opens the viewer for a cluster, a recording or a lesson, and waits until it is closed."""
 
 import os
 import signal
@@ -18,7 +18,7 @@ STATE_S = 5  # more than simulated nodes need to answer, also on a busy computer
 
 
 def run(cluster: Cluster, title: str = "raftnow", greets: bool = False, **options) -> int:
-    """Open the window for `cluster`. Returns the exit code when the user or a signal has closed it.
+    """Open the viewer for `cluster`. Returns the exit code when the user or a signal has closed it.
     `greets` and `options`: see Window. Raises LinkError if the collector has no address."""
     with Link.to(cluster) as link:
         if greets:  # the tour must know whether the nodes are simulated
@@ -27,13 +27,13 @@ def run(cluster: Cluster, title: str = "raftnow", greets: bool = False, **option
 
 
 def replay(path: str, **options) -> int:
-    """Open the window for the recording `path`; returns as `run`. Raises RecordingError."""
+    """Open the viewer for the recording `path`; returns as `run`. Raises RecordingError."""
     with Recording(path) as recording:
         return _show(None, os.path.basename(path), replay=Replay(recording), **options)
 
 
 def teach(name: str, perform: Callable) -> int:
-    """Open the window for the lesson `name`; returns as `run`. `perform`: see Window."""
+    """Open the viewer for the lesson `name`; returns as `run`. `perform`: see Window."""
     return _show(None, name, replay=perform(name), perform=perform, lesson=name)
 
 

@@ -1,4 +1,4 @@
-"""A strip above the picture, with a text and buttons. Without a text, it is hidden."""
+"""A strip above the topology view, with a text and buttons. Without a text, it is hidden."""
 
 from collections.abc import Callable, Mapping
 
@@ -30,7 +30,7 @@ class Banner(QFrame):
 
     def say(self, text: str, lines: int = 1) -> None:
         """Show `text`, in HTML; "" hides the strip. It is at least so many `lines` high, so that
-        the picture below does not move when the text changes."""
+        the topology view below does not move when the text changes."""
         self.label.setMinimumHeight(lines * self.fontMetrics().lineSpacing())
         if text != self.label.text():
             self.label.setText(text)

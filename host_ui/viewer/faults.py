@@ -57,7 +57,7 @@ class Faults(Banner):
             if fault.kind in LASTING:
                 left_s = (at_ms + fault.lasts_ms - now_ms + 999) // 1000
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
-        if not texts and self._window.picture.groups:
+        if not texts and self._window.topology.groups:
             texts = ["Some nodes do not hear each other."]
         self.say(escape(" · ".join(texts)))
 
@@ -70,13 +70,13 @@ class Faults(Banner):
         if not self._actions:
             return {}
         node = self._window.history.model.nodes.get(self.node)
-        is_gone = node is not None and self._window.picture.is_gone(node)
+        is_gone = node is not None and self._window.topology.is_gone(node)
         return self._actions.offers(self.node or 0, is_gone, self._window.now_ms())
 
     @property
     def node(self) -> int | None:
         """The node for the actions: the chosen one, or else the leader."""
-        return self._window.picture.selected or self._window.history.model.leader()
+        return self._window.topology.selected or self._window.history.model.leader()
 
     def offered(self, name: str) -> None:
         """Do the action `name`, one of NodeActions.offers, to `node`."""

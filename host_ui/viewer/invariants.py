@@ -1,4 +1,5 @@
-"""Shows an alarm if a promise of Raft is broken, with the two frames that contradict each other."""
+"""Shows an alarm if an invariant of Raft is broken, with the two frames that contradict each
+other."""
 
 from collections.abc import Callable
 from html import escape
@@ -11,7 +12,7 @@ from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.events import clock_time
 
 
-class Promises(Banner):
+class InvariantBanner(Banner):
     """Alarms of the model of `player`. `go(ms)` shows a moment. `summary`: a button for the
     window."""
 
@@ -22,13 +23,15 @@ class Promises(Banner):
         self._seen = 0  # how many alarms the user has closed
         self._alarm = None  # the one that is shown
         self.summary = QPushButton()
-        self.summary.setToolTip("Show all promises of Raft (F3)")
+        self.summary.setToolTip("Show all invariants of Raft (F3)")
         self.summary.clicked.connect(explain)
 
     def refresh(self) -> None:
         """Update the alarm and the button for the shown moment."""
         judge = self._player.model.judge
-        text = f"✘ broken: {', '.join(judge.broken)}" if judge.broken else "✔ Raft's promises hold"
+        text = (
+            f"✘ broken: {', '.join(judge.broken)}" if judge.broken else "✔ Safety invariants hold"
+        )
         self.summary.setText(text)
         new = min(judge.alarm_count - self._seen, len(judge.alarms))
         # The first alarm is usually the cause of the others.
@@ -54,10 +57,10 @@ class Promises(Banner):
         self.refresh()
 
     def table(self) -> str:
-        """An HTML table of all promises, and whether they hold."""
+        """An HTML table of all invariants, and whether they hold."""
         judge, rows = self._player.model.judge, ""
-        for name, promise in PROPERTIES.items():
-            sign, text = "✘" if name in judge.broken else "✔", judge.broken.get(name, promise)
+        for name, invariant in PROPERTIES.items():
+            sign, text = "✘" if name in judge.broken else "✔", judge.broken.get(name, invariant)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
         heard = f"This host has checked {judge.frames} frames, and missed {judge.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{heard}</p>"

@@ -1,4 +1,4 @@
-"""The table of all actions in the window: for the menus, the keys, and the list of keys."""
+"""The table of all actions in the viewer: for the menus, the keys, and the list of keys."""
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass

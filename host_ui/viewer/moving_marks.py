@@ -1,4 +1,4 @@
-"""The marks that move over the picture. Each one is a frame that was heard, in slow motion.
+"""The marks that move over the topology view. Each one is a frame that was heard, in slow motion.
 
 The mark of a frame to all nodes goes to each of them and fades on its way, as nobody knows which
 nodes received it.

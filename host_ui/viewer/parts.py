@@ -34,7 +34,7 @@ class Parts:
         self._stays = False  # True: the button stays pressed
 
     def begin(self) -> None:
-        """Start a new picture."""
+        """Start a new repaint."""
         self._places.clear()
 
     def paint(self, painter: QPainter, seen: SceneNode, top: QPointF, room: float) -> None:

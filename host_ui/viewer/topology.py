@@ -1,4 +1,4 @@
-"""The picture: the nodes in a circle, what is at their pins, and the frames between them.
+"""The topology view: the nodes in a circle, what is at their pins, and the frames between them.
 
 It draws a host_ui.model.scene.Scene. If the cluster is split, each group has its own circle, with a
 dashed line between them.
@@ -31,13 +31,13 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.names import TYPE_NAMES
 
 NEAR_PX = 10
-SETTLES = 0.25  # of the way to its new place, a node moves in each picture
+SETTLES = 0.25  # of the way to its new place, a node moves in each repaint
 AS_TEXT = "The panels Nodes and Events show the same as text"
 HINT = "Right-click a node to kill it, split it off…"
 
 
-class Picture(QWidget):
-    """Draws the state in `model`. Call `show_moment` for each new picture."""
+class TopologyView(QWidget):
+    """Draws the state in `model`. Call `show_moment` for each new repaint."""
 
     picked = pyqtSignal(int)  # a node was clicked
     menu_wanted = pyqtSignal(object)  # the menu of a node, at this place on the screen
@@ -58,7 +58,7 @@ class Picture(QWidget):
         self.selected = None  # the chosen node
         self.hint = HINT
         self.past: str | None = None  # if the shown moment is in the past: how long ago
-        self.painted = 0  # how many pictures were drawn
+        self.painted = 0  # how many repaints were drawn
         self.setMinimumSize(320, 240)
         self.setMouseTracking(True)
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)

@@ -55,7 +55,7 @@ from raftnow.host_ui.viewer.docks import Docks, is_seen
 from raftnow.host_ui.viewer.events import KINDS, Events, Frames, clock_time, news
 from raftnow.host_ui.viewer.faults import Faults
 from raftnow.host_ui.viewer.form import Form
-from raftnow.host_ui.viewer.invariants import Promises
+from raftnow.host_ui.viewer.invariants import InvariantBanner
 from raftnow.host_ui.viewer.keys import FILE, HELP, LESSON, MENUS, NODE, TIME, VIEW, Row, sheet
 from raftnow.host_ui.viewer.lesson_banner import LessonBanner
 from raftnow.host_ui.viewer.menu import Menu
@@ -64,14 +64,14 @@ from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.status import Status
 from raftnow.host_ui.viewer.tables import Table
 from raftnow.host_ui.viewer.timeline import Timeline
-from raftnow.host_ui.viewer.topology import Picture
+from raftnow.host_ui.viewer.topology import TopologyView
 from raftnow.host_ui.viewer.tour_banner import TourBanner
 
 FRAME_MS = 25
-TEXT_MS = 100  # texts and tables change less often than the picture
+TEXT_MS = 100  # texts and tables change less often than the topology view
 OPENING_MS = 1500  # no error message before that
 SLOW = 0.1  # slow motion: seconds of the nodes in one of ours
-READ_S = 0.008  # how long to read in a recording for each picture
+READ_S = 0.008  # how long to read in a recording for each repaint
 SIZE = 1366, 820  # px, if the screen is large enough
 FRAME = 4, 48  # px for borders and title bar, as their real size is known too late
 PLACE = 2  # the place in the database that the tour changes
@@ -146,7 +146,7 @@ class Window(QMainWindow):
         self.resize(room.boundedTo(QSize(*SIZE)))
         self.docks.restore()
         if replay is not None:
-            self.picture.hint = ""
+            self.topology.hint = ""
             self.docks.docks["database"].setHidden(bool(lesson))
             for name in ("nodes", "logs") if lesson else ("timeline",):
                 self.docks.show(name)
@@ -154,7 +154,7 @@ class Window(QMainWindow):
                 self.docks.pull_out("logs")
         if greets and not self.preferences.get("tour", False):
             self._tour()
-        self.picture.setFocus()  # so that single keys work until the user clicks a field
+        self.topology.setFocus()  # so that single keys work until the user clicks a field
         self._timer = QTimer(self)
         self._timer.timeout.connect(self._frame)
         self._timer.start(FRAME_MS)
@@ -178,9 +178,9 @@ class Window(QMainWindow):
 
     def _make_panels(self, lesson: str) -> None:
         model, wall_ms = self.player.model, self.history.wall_ms
-        self.picture = Picture(model)
+        self.topology = TopologyView(model)
         self.faults = Faults(self, self._simulated)
-        self.promises = Promises(self.player, self._hold_at, self._explain)
+        self.invariants = InvariantBanner(self.player, self._hold_at, self._explain)
         self.trouble = Banner("trouble")
         self.database = Table("databases of the nodes")
         self.nodes = Table("what is known of the nodes")
@@ -231,7 +231,7 @@ class Window(QMainWindow):
             Row("heal", "", "End all faults", "B", faults.heal),
             Row("write", "", "Change the database", "W", self._to_form),
             Row("tour", HELP, "&Tour", "F2", self._tour),
-            Row("promises", HELP, "Raft's &promises", "F3", self._explain),
+            Row("invariants", HELP, "Safety &invariants", "F3", self._explain),
             Row("help", HELP, "&Keys and signs", "F1; ?", self._help),
         )
 
@@ -277,15 +277,15 @@ class Window(QMainWindow):
         head.setContentsMargins(theme.GAP, theme.GAP, theme.MARGIN, theme.GAP)
         head.addWidget(menus, 1)
         head.addWidget(self.state)
-        top = QWidget()  # above the picture: menus, alarms and other important texts
+        top = QWidget()  # above the topology view: menus, alarms and other important texts
         above = QVBoxLayout(top)
         above.setContentsMargins(0, 0, 0, 0)
         above.setSpacing(0)
         above.addLayout(head)
-        for one in (self.promises, self.trouble, self.faults, self.guide):
+        for one in (self.invariants, self.trouble, self.faults, self.guide):
             above.addWidget(one)
         self.setMenuWidget(top)
-        self.setCentralWidget(self.picture)
+        self.setCentralWidget(self.topology)
         databases = QWidget()
         below = QVBoxLayout(databases)
         below.setContentsMargins(theme.GAP, 0, 0, 0)
@@ -307,17 +307,17 @@ class Window(QMainWindow):
         bar = QStatusBar()
         bar.setSizeGripEnabled(False)
         bar.addWidget(self.news, 1)
-        for one in (self.promises.summary, *self.docks.buttons):
+        for one in (self.invariants.summary, *self.docks.buttons):
             bar.addPermanentWidget(one)
         self.setStatusBar(bar)
 
     def _connect(self) -> None:
         self.menus[NODE].aboutToShow.connect(lambda: self.faults.entitle(self.actions_by_name))
-        self.picture.picked.connect(self.select)
-        self.picture.menu_wanted.connect(self._menu)
-        self.picture.mark_picked.connect(self._to_frame)
+        self.topology.picked.connect(self.select)
+        self.topology.menu_wanted.connect(self._menu)
+        self.topology.mark_picked.connect(self._to_frame)
         if self.link is not None:
-            self.picture.touched.connect(
+            self.topology.touched.connect(
                 lambda *how: self._simulated and self._simulated.turn(*how)
             )
         self.nodes.chosen.connect(lambda _, column: self.select(self.model.node_ids()[column]))
@@ -356,7 +356,7 @@ class Window(QMainWindow):
 
     def _switch(self, name: str, on: bool) -> None:
         self.preferences.put(name, on)
-        setattr(self.picture.moving, name, on)
+        setattr(self.topology.moving, name, on)
 
     # Repeated work.
 
@@ -368,7 +368,7 @@ class Window(QMainWindow):
             self._is_read = self.history.read(READ_S)
         self.player.advance(now_ms)
         state = self.link.client.subscription.state if self.link and self.player.live else None
-        self.picture.show_moment(self.player.model, self.player.at_ms, state and state.nodes)
+        self.topology.show_moment(self.player.model, self.player.at_ms, state and state.nodes)
         if clock_ms() >= self._text_due_ms:  # also while the nodes' time stands still
             self._text_due_ms = clock_ms() + TEXT_MS
             self._show_texts(now_ms)
@@ -392,7 +392,7 @@ class Window(QMainWindow):
         model, player = self.model, self.player
         ago_s = (self.history.last_ms - player.at_ms) / 1000
         is_past = player.follows and not player.live
-        self.picture.past = f"{ago_s:.1f} s ago. Press End to go back to now" if is_past else None
+        self.topology.past = f"{ago_s:.1f} s ago. Press End to go back to now" if is_past else None
         self.actions_by_name["pause"].setText("&Pause" if player.playing else "&Play")
         self.state.setText(self._state(model))
         event = news(model, player.at_ms)
@@ -403,7 +403,7 @@ class Window(QMainWindow):
         if self.form is not None:
             self.form.setEnabled(player.live)
             self.form.refresh()
-        self.promises.refresh()
+        self.invariants.refresh()
         self.guide.refresh(now_ms)
         heads = tables.heads(model)
         if is_seen(self.database):
@@ -422,7 +422,7 @@ class Window(QMainWindow):
 
     def _state(self, model: Model) -> str:
         """Who leads, and how many nodes are heard."""
-        heard = sum(not self.picture.is_gone(node) for node in model.nodes.values())
+        heard = sum(not self.topology.is_gone(node) for node in model.nodes.values())
         leader = model.leader()
         who = "no leader" if leader is None else f"♛ node {leader} leads term {model.term}"
         state = self.link and self.link.client.subscription.state
@@ -440,12 +440,12 @@ class Window(QMainWindow):
     def select(self, node: int | None) -> None:
         """Choose node `node` for the menu Node."""
         if node is not None and node in self.model.nodes:
-            self.picture.select(node)
+            self.topology.select(node)
 
     def _menu(self, where: QPoint | None = None) -> None:
         """Open the menu for the chosen node."""
         if self.player.live:
-            middle = self.picture.mapToGlobal(self.picture.rect().center())
+            middle = self.topology.mapToGlobal(self.topology.rect().center())
             self.menus[NODE].popup(where or middle)
 
     def _pause(self) -> None:
@@ -464,12 +464,12 @@ class Window(QMainWindow):
     def _press(self) -> None:
         """Press the first button of the chosen node, or else of the leader."""
         node = self.faults.node
-        seen = None if node is None else self.picture.scene.nodes.get(node)
+        seen = None if node is None else self.topology.scene.nodes.get(node)
         buttons = [part["pin"] for part in seen.parts if part["kind"] == "button"] if seen else []
         if not buttons:
             self.complain("This node has no button: choose another one.")
         for value in (1, 0) if buttons else ():
-            self.picture.touched.emit(node, buttons[0], value)
+            self.topology.touched.emit(node, buttons[0], value)
 
     def _step(self, frames: int) -> None:
         self.player.step(frames)
@@ -535,7 +535,7 @@ class Window(QMainWindow):
         box.show()
 
     def _explain(self) -> None:
-        self._tell("Raft's promises", self.promises.table())
+        self._tell("Safety invariants", self.invariants.table())
 
     def _help(self) -> None:
         rows = [f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in sheet(self.rows)]

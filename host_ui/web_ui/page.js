@@ -1,8 +1,8 @@
-// Wires the page: pictures come from a source and are drawn, what a person does is ordered there.
+// Wires the page: view states come from a source and are drawn, what a person does is ordered there.
 
 import { compile } from "./compile.js";
 import { packed, unpacked } from "./links.js";
-import { Ring, make, set } from "./topology.js";
+import { TopologyView, make, set } from "./topology.js";
 import { Cluster, Demo } from "./source.js";
 import { Wall } from "./wall.js";
 
@@ -11,7 +11,7 @@ const LINES_MAX = 200;
 const $ = (id) => document.getElementById(id);
 let source, ring, wall;
 let chosen = null; // the node that a person has chosen
-let picture = null; // the last one
+let viewState = null; // the last one
 let isHeld = false; // the moment, by a finger
 
 const order = (...words) => source.order(...words);
@@ -35,11 +35,11 @@ function begin(kind) {
   set($("loaded"), { hidden: !facts.bytes, max: facts.bytes ?? 1 });
   source = new kind({
     about,
-    picture: show,
+    viewState: show,
     loaded: (bytes) => set($("loaded"), { value: bytes }),
     gone: (why) => {
       $("loaded").hidden = true;
-      if (picture) trouble(why);
+      if (viewState) trouble(why);
       else set($("size"), { textContent: why });
       document.body.classList.add("gone");
     },
@@ -51,16 +51,16 @@ async function about(told) {
   $("cluster").hidden = false;
   document.title = told.name ? `${told.name} · raftnow` : "raftnow";
   $("tabs").hidden = !told.examples;
-  ring ??= new Ring($("ring"), order, choose);
+  ring ??= new TopologyView($("ring"), order, choose);
   wall ??= new Wall($("tiles"), $("choices"), order, told.name);
   if (told.examples && !$("example").length) await teach(told);
   turn();
 }
 
-// Pictures.
+// View states.
 
 function show(now) {
-  picture = now;
+  viewState = now;
   document.body.classList.remove("gone");
   set($("title"), { textContent: now.title });
   trouble(now.trouble);
@@ -73,7 +73,7 @@ function show(now) {
   showPlaces(now.places);
   if (now.is_new) $("events").replaceChildren();
   log($("events"), now.events.map(([ms, kind, text]) => event(ms, kind, text)), EVENTS_MAX);
-  for (const [kind, text] of now.said) {
+  for (const [kind, text] of now.notices) {
     set($("outcome"), { textContent: text, className: kind });
     wall.say(kind, text);
   }
@@ -112,7 +112,7 @@ function renew(element, about, build) {
 function choose(node) {
   chosen = chosen === node ? null : node;
   $("knobs").replaceChildren(...(chosen === null ? [] : [ring.nodes.get(chosen).knobs]));
-  showChosen(picture);
+  showChosen(viewState);
 }
 
 function showChosen({ nodes, groups, time }) {
@@ -276,6 +276,6 @@ function turn() {
   const isWall = location.hash === "#wall";
   document.body.classList.toggle("wall", isWall);
   $("wall").hidden = !isWall;
-  $("picture").hidden = $("side").hidden = isWall;
+  $("topology").hidden = $("side").hidden = isWall;
 }
 window.onhashchange = turn;

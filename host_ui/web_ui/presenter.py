@@ -17,7 +17,7 @@ EVENTS_MAX = 60  # that a page is told at once
 MARKS_MAX = 60
 
 
-class Page:
+class Presenter:
     """Shows the cluster behind `link`, of which `live` knows all that was heard. `perform(name)`
     plays a lesson, and returns its History; None: there are none here."""
 
@@ -28,20 +28,20 @@ class Page:
         self._simulated = SimulationControl(link)
         self._actions = NodeActions(live, link.client, self._simulated)
         self._commands: list[Command] = []  # whose end this page has not been told
-        self._said: list[tuple[str, str]] = []  # (kind, text) for the person there
+        self._notices: list[tuple[str, str]] = []  # (kind, text) for the person there
         self._lesson: Lesson | None = None
         self._watch(Player(live, live=True))
 
     def _watch(self, player):
         self._player = player
         self._builder = SceneBuilder()
-        self._model = None  # the Model of the last picture
+        self._model = None  # the Model of the last view state
         self._events = self._marks = 0  # how many of that Model's events and marks the page has
 
-    # Pictures.
+    # View states.
 
-    def picture(self) -> dict:
-        """All that is to be seen now; of events and frames, those since the last picture."""
+    def view_state(self) -> dict:
+        """All that is to be seen now; of events and frames, those since the last view state."""
         now_ms = self._link.now_ms()
         self._actions.tick(now_ms)
         player = self._player
@@ -68,7 +68,7 @@ class Page:
             "marks": [[sign_of(mark), mark.src, mark.dst] for mark in marks[-MARKS_MAX:]],
             "time": self._time(),
             "lesson": self._lesson and self._asked(self._lesson),
-            "said": self._news(),
+            "notices": self._news(),
         }
 
     def _title(self, scene, trouble):
@@ -139,21 +139,21 @@ class Page:
         for command in [command for command in self._commands if command.finished]:
             self._commands.remove(command)
             kind = {DONE: "good", REFUSED: "bad"}.get(command.state, "warn")
-            self._said.append((kind, "%s: %s" % (command.words, command.text)))
-        said, self._said = self._said, []
-        return said
+            self._notices.append((kind, "%s: %s" % (command.words, command.text)))
+        notices, self._notices = self._notices, []
+        return notices
 
     # Orders.
 
     def obey(self, order: Sequence) -> None:
         """Do what a person wants: the name of one of the functions below, and its arguments. What
-        cannot be is said in the next picture."""
+        cannot be is said in the next view state."""
         name, *how = order
         try:
             getattr(self, "do_" + name)(*how)
             self._link.flush()
         except (FaultError, ValueError) as error:
-            self._said.append(("bad", str(error)))
+            self._notices.append(("bad", str(error)))
 
     def do_set(self, place: str, value: str) -> None:
         """Both as a person types them."""
@@ -177,7 +177,7 @@ class Page:
         self._player.go(at_ms + self._player.history.first_ms)
 
     def do_toggle(self) -> None:
-        """Hold the picture, or let it go on."""
+        """Pause the view, or let it go on."""
         self._player.toggle()
 
     def do_speed(self, steps: int) -> None:

@@ -1,7 +1,7 @@
-// Where pictures come from, and orders go. Both kinds call
-//   told.about(facts), told.picture(picture)   what host_ui/web_ui/presenter.py makes
-//   told.loaded(bytes)                         as long as it is on its way
-//   told.gone(why)                             nothing comes any more; it goes on by itself if it can
+// Where view states come from, and orders go. Both kinds call
+//   listener.about(facts), listener.viewState(viewState)   what host_ui/web_ui/presenter.py makes
+//   listener.loaded(bytes)                         as long as it is on its way
+//   listener.gone(why)                             nothing comes any more; it goes on by itself if it can
 // and have order(name, ...how), which is done to the cluster.
 
 const SILENT_MS = 2500;
@@ -10,26 +10,26 @@ const STUCK_S = 20; // on a slow phone, the story of a lesson takes long, too
 
 /** The nodes live in this browser. */
 export class Demo {
-  constructor(told) {
-    this.told = told;
+  constructor(listener) {
+    this.listener = listener;
     this.begin();
   }
 
   begin() {
     this.worker = new Worker("worker.js", { type: "module" });
     this.worker.onmessage = ({ data }) => {
-      if (data.picture) {
+      if (data.viewState) {
         this.wait();
-        this.told.picture(JSON.parse(data.picture));
-      } else if (data.about) this.told.about(JSON.parse(data.about));
-      else this.told.loaded(data.loaded);
+        this.listener.viewState(JSON.parse(data.viewState));
+      } else if (data.about) this.listener.about(JSON.parse(data.about));
+      else this.listener.loaded(data.loaded);
     };
     this.worker.onerror = (error) => {
-      this.told.gone(`The nodes have stopped: ${error.message || "this browser may be too old"}`);
+      this.listener.gone(`The nodes have stopped: ${error.message || "this browser may be too old"}`);
     };
   }
 
-  /** For the next picture. Only seconds in which this page is visible and runs count: in a hidden
+  /** For the next view state. Only seconds in which this page is visible and runs count: in a hidden
    * or frozen tab, and while the computer sleeps, the worker stands still through no fault of the app. */
   wait(seconds = 0) {
     clearTimeout(this.silence);
@@ -40,7 +40,7 @@ export class Demo {
   /** An app can keep Python from everything else: then only a new one helps. */
   renew() {
     this.worker.terminate();
-    this.told.gone("Your app blocked this page. The nodes start again.");
+    this.listener.gone("Your app blocked this page. The nodes start again.");
     this.begin();
   }
 
@@ -51,8 +51,8 @@ export class Demo {
 
 /** A cluster behind `raftnow web`. */
 export class Cluster {
-  constructor(told) {
-    this.told = told;
+  constructor(listener) {
+    this.listener = listener;
     this.begin();
   }
 
@@ -61,14 +61,14 @@ export class Cluster {
     this.wait();
     this.socket.onmessage = ({ data }) => {
       this.wait();
-      const { about, picture } = JSON.parse(data);
-      if (about) this.told.about(about);
-      else this.told.picture(picture);
+      const { about, viewState } = JSON.parse(data);
+      if (about) this.listener.about(about);
+      else this.listener.viewState(viewState);
     };
     this.socket.onclose = ({ reason }) => this.lose(reason);
   }
 
-  /** For the next picture, but not for long. */
+  /** For the next view state, but not for long. */
   wait() {
     clearTimeout(this.silence);
     this.silence = setTimeout(() => this.lose(), SILENT_MS);
@@ -78,7 +78,7 @@ export class Cluster {
     clearTimeout(this.silence);
     this.socket.onclose = this.socket.onmessage = null;
     this.socket.close();
-    this.told.gone(reason || "The computer where raftnow runs does not answer. This page goes on looking for it.");
+    this.listener.gone(reason || "The computer where raftnow runs does not answer. This page goes on looking for it.");
     setTimeout(() => this.begin(), AGAIN_MS);
   }
 

@@ -30,7 +30,7 @@ export function make(name, facts = {}, ...inside) {
   return element;
 }
 
-/** Change what has changed: pictures come often. */
+/** Change what has changed: view states come often. */
 export function set(element, facts) {
   for (const [name, value] of Object.entries(facts)) {
     if (element[name] !== value) element[name] = value;
@@ -43,13 +43,13 @@ function draw(name, facts) {
   return element;
 }
 
-/** A frame, as the picture and its legend show it. */
+/** A frame, as the topology view and its legend show it. */
 function mark(sign) {
   return draw("path", { d: SIGNS[sign], class: `mark ${sign.replace(" ", "-")}` });
 }
 
 /** Draws into `root`; `order` as a source has it; `choose(id)`: a person has chosen that node. */
-export class Ring {
+export class TopologyView {
   constructor(root, order, choose) {
     this.root = root;
     this.order = order;
@@ -66,9 +66,9 @@ export class Ring {
     this.flying = 0;
   }
 
-  /** Draw the nodes of a `picture`; `chosen`: the node that a person has chosen. */
-  show(picture, chosen) {
-    const { nodes, groups, marks, time } = picture;
+  /** Draw the nodes of a `viewState`; `chosen`: the node that a person has chosen. */
+  show(viewState, chosen) {
+    const { nodes, groups, marks, time } = viewState;
     for (const [id, node] of this.nodes) {
       if (nodes.some((seen) => seen.node_id === id)) continue;
       node.root.remove();

@@ -17,7 +17,7 @@ export class Wall {
     this.known = "";
   }
 
-  /** `places`: of a picture. */
+  /** `places`: of a view state. */
   show(places) {
     const names = places.map(([place]) => place).join("\n");
     if (names !== this.known) {

@@ -13,8 +13,8 @@ postMessage({ about: demo.about() });
 onmessage = ({ data }) => demo.obey(JSON.stringify(data));
 
 function turn() {
-  const picture = demo.turn();
-  if (picture) postMessage({ picture });
+  const viewState = demo.turn();
+  if (viewState) postMessage({ viewState });
   setTimeout(turn, TURN_MS);
 }
 turn();

@@ -1,4 +1,4 @@
-"""Takes the pictures of the page in docs/: `raftnow web` with the demo, in Chromium."""
+"""Takes the screenshots of the web UI in docs/: `raftnow web` with the demo, in Chromium."""
 
 import contextlib
 import os
@@ -22,7 +22,7 @@ CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.whic
 QUIET = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
 WAIT_MS = 120_000  # on a busy computer, Python starts slowly in a browser
-# {file name: (width, height, part of the page)}
+# {file name: (width, height, part of the web UI)}
 SHOTS = {
     "browser.png": (1100, 620, ""),
     "phone.png": (390, 620, ""),
@@ -82,7 +82,7 @@ def leader(page: "Page", other_than: int = 0) -> int:
 
 
 def take(folder: pathlib.Path) -> None:
-    """Save the pictures in `folder`: all lamps are on, and a leader is off. Raises NoBrowser."""
+    """Save the screenshots in `folder`: all lamps are on, and a leader is off. Raises NoBrowser."""
     modules = {APP.stem: APP.read_bytes()}
     file = DATA / "screenshots" / "cluster.toml"
     with chromium() as browser, Demo(app=modules, file=file) as demo:

@@ -13,26 +13,26 @@ from rigs.docs.screenshots import pause, wait, window_of
 NAME = "lamp.gif"
 APP = ROOT / "examples" / "lamp.py"
 FRAME_MS = 100
-SIZE = 1366, 700  # of the window, pixels
+SIZE = 1366, 700  # of the viewer, pixels
 HEIGHT = 60  # of the text below, pixels
 INK = "#1b2027"
 
 
 def shoot(path: pathlib.Path) -> None:
-    """Run the demo, and save the film as `path`. Raises PictureError."""
+    """Run the demo, and save the film as `path`. Raises ScreenshotError."""
     shots, words = [], ""
     with window_of(theme.LIGHT, SIZE, app=APP) as (_, window):
-        model, picture = window.model, window.picture
-        picture.hint = ""
+        model, topology = window.model, window.topology
+        topology.hint = ""
 
         def lit():
-            nodes = picture.scene.nodes.values()
+            nodes = topology.scene.nodes.values()
             return all(p["level"] for b in nodes for p in b.parts if p["kind"] == "lamp")
 
         pause(3000)  # until all nodes are heard
         leader = model.leader()
         timer = QTimer()
-        timer.timeout.connect(lambda: shots.append((picture.grab(), words)))
+        timer.timeout.connect(lambda: shots.append((topology.grab(), words)))
         timer.start(FRAME_MS)
         words = "Node %d leads. All lamps are off." % leader
         pause(2000)
@@ -56,9 +56,9 @@ def shoot(path: pathlib.Path) -> None:
     first.save(path, save_all=True, append_images=others, duration=FRAME_MS, loop=0)
 
 
-def _frame(size, picture, words):
-    """The window's `picture`, with the text `words` below it."""
-    above = ImageQt.fromqpixmap(picture)
+def _frame(size, topology, words):
+    """The viewer's `topology`, with the text `words` below it."""
+    above = ImageQt.fromqpixmap(topology)
     frame = Image.new("RGB", size, above.getpixel((0, 0)))
     frame.paste(above)
     middle = size[0] // 2, size[1] - HEIGHT // 2

@@ -1,4 +1,4 @@
-"""Takes the pictures of the window in docs/. It uses the window and the demo like a person."""
+"""Takes the screenshots of the viewer in docs/. It uses the viewer and the demo like a person."""
 
 import contextlib
 import pathlib
@@ -20,12 +20,12 @@ HOUSE = ROOT / "examples" / "house.py"
 WAIT_MS = 20000
 
 
-class PictureError(Exception):
-    """A picture could not be taken; the text says why."""
+class ScreenshotError(Exception):
+    """A screenshot could not be taken; the text says why."""
 
 
 def take(folder: pathlib.Path) -> None:
-    """Save all pictures in `folder`. Raises PictureError."""
+    """Save all screenshots in `folder`. Raises ScreenshotError."""
     with window_of() as (_, window):
         write(window, 2, 34)
         photograph(window, folder / "demo.png")
@@ -62,33 +62,33 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
 
 
 def photograph(window, path):
-    """Save a picture of the window, when it shows the newest state."""
-    painted = window.picture.painted  # on a busy computer, texts appear a little later
-    wait(lambda: window.picture.painted > painted + 15, "the newest state")
+    """Save a screenshot of the viewer, when it shows the newest state."""
+    painted = window.topology.painted  # on a busy computer, texts appear a little later
+    wait(lambda: window.topology.painted > painted + 15, "the newest state")
     pause(700)
     if not window.grab().save(str(path)):
-        raise PictureError("could not save %s" % path)
+        raise ScreenshotError("could not save %s" % path)
 
 
 def pause(ms: int) -> None:
-    """Let the window run for `ms`."""
+    """Let the viewer run for `ms`."""
     # PyQt's stubs declare all static functions of QTest as methods.
     QTest.qWait(ms)  # pyright: ignore[reportCallIssue]
 
 
 def wait(condition, what):
-    """Let the window run until `condition()`."""
+    """Let the viewer run until `condition()`."""
     for _ in range(WAIT_MS // 20):
         if condition():
             return
         pause(20)
-    raise PictureError("the demo took too long: waited for %s. Try again" % what)
+    raise ScreenshotError("the demo took too long: waited for %s. Try again" % what)
 
 
 def write(window, place, value):
     """Type a change into the form, for a follower, and wait until all nodes show it."""
     form, model = window.form, window.model
-    heard = [node for node in model.node_ids() if not window.picture.is_gone(model.nodes[node])]
+    heard = [node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])]
     follower = next(node for node in heard if node != model.leader())
     for field, text in ((form.node, follower), (form.place, place), (form.value, value)):
         QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
@@ -100,7 +100,7 @@ def write(window, place, value):
         form.again.click()
         wait(lambda: form.command.finished, "the second outcome")
     if form.command.state != "committed":
-        raise PictureError(form.command.text)
+        raise ScreenshotError(form.command.text)
     columns = [model.node_ids().index(node) for node in heard]
     wait(lambda: {shown(window, place)[at] for at in columns} == {str(value)}, "all columns")
     pause(1200)
@@ -117,7 +117,7 @@ def a_leader_dies(window):
 def the_radio_is_cut(window):
     """Switch the node on again, then cut the radio, with the leader in the smaller group."""
     model = window.model
-    dead = next(node_id for node_id, node in model.nodes.items() if window.picture.is_gone(node))
+    dead = next(node_id for node_id, node in model.nodes.items() if window.topology.is_gone(node))
     window.faults.order(f"start {dead}")
     wait(lambda: model.nodes[dead].role_name == "follower", "the dead node")
     leader = model.leader()

@@ -1,4 +1,4 @@
-"""The judge: for each promise, frames that break it, and frames that nearly do."""
+"""The judge: for each invariant, frames that break it, and frames that nearly do."""
 
 import pytest
 from typer.testing import CliRunner
@@ -89,7 +89,7 @@ ASKS = (CLIENT_ID, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
 SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")
 
-# (promise, frames of which the last one breaks it, frames that nearly do)
+# (invariant, frames of which the last one breaks it, frames that nearly do)
 STORIES = {
     "two leaders": (
         trace_checker.ELECTION,
@@ -212,7 +212,7 @@ def taken(heard):
 
 
 @pytest.mark.parametrize("story", STORIES)
-def test_a_broken_promise_is_an_alarm_at_once(story):
+def test_a_broken_invariant_is_an_alarm_at_once(story):
     name, breaking, _ = STORIES[story]
     judging, alarms = taken(Story(breaking).heard)
     assert not any(alarms[:-1]) and [alarm.property for alarm in alarms[-1]] == [name]
@@ -223,12 +223,12 @@ def test_a_broken_promise_is_an_alarm_at_once(story):
 
 
 @pytest.mark.parametrize("story", STORIES)
-def test_frames_that_nearly_break_a_promise_are_no_alarm(story):
+def test_frames_that_nearly_break_an_invariant_are_no_alarm(story):
     _, alarms = taken(Story(STORIES[story][2]).heard)
     assert not any(alarms)
 
 
-def test_there_is_a_story_for_each_promise():
+def test_there_is_a_story_for_each_invariant():
     assert {name for name, _, _ in STORIES.values()} == set(PROPERTIES)
 
 

@@ -34,7 +34,7 @@ def test_a_file_that_is_dropped_runs_on_all_nodes(open_window, qtbot, tmp_path):
         qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
         qtbot.waitUntil(lambda: (window.model.nodes[1].database or {}).get(0) == 3)
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
-        qtbot.mouseMove(window.picture, window.picture._points[1].toPoint())
+        qtbot.mouseMove(window.topology, window.topology._points[1].toPoint())
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())
         texts = [event.text for event in window.model.events]
         assert "sending count.py to 3 nodes" in texts

@@ -38,7 +38,7 @@ def opened(open_window, cluster, qtbot, **options):
     window = open_window(cluster.port, cluster.key, **options)
     qtbot.waitUntil(lambda: len(window.model.node_ids()) == 5 and window.model.leader() == 1)
     window.guide.stop()
-    window.picture.setFocus()
+    window.topology.setFocus()
     qtbot.waitUntil(window.isActiveWindow)
     return window
 
@@ -56,7 +56,7 @@ def acts(window):
 
 def places(window):
     """The place of each node, px."""
-    return {node: (round(at.x()), round(at.y())) for node, at in window.picture._points.items()}
+    return {node: (round(at.x()), round(at.y())) for node, at in window.topology._points.items()}
 
 
 def press(qtbot, window, keys):
@@ -86,7 +86,7 @@ def test_a_fault_that_nodes_refuse_is_not_shown(window, qtbot, cluster):
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
     refused = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
     qtbot.waitUntil(lambda: len(refused()) == 5)
-    assert acts(window) == [] and window.picture.groups == []
+    assert acts(window) == [] and window.topology.groups == []
 
 
 def test_active_faults():
@@ -130,13 +130,13 @@ def test_the_menu_of_a_node_has_five_actions_and_kill_crosses_it_out(window, qtb
     menu.actions()[0].trigger()
     assert window._simulated.done == [("kill", 1)]
     node = window.model.nodes[1]
-    qtbot.waitUntil(lambda: window.picture.is_gone(node))
+    qtbot.waitUntil(lambda: window.topology.is_gone(node))
     assert not node.silent, "without the order, this takes longer"
     assert texts()[0] == "Start again"
     menu.actions()[0].trigger()
     assert window._simulated.done[-1] == ("start", 1)
     cluster.revive(1)
-    qtbot.waitUntil(lambda: not window.picture.is_gone(node))
+    qtbot.waitUntil(lambda: not window.topology.is_gone(node))
 
 
 @pytest.mark.parametrize("is_ordered", [True, False])
@@ -162,22 +162,22 @@ def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, 
 
 
 def test_a_split_network_looks_split(window, qtbot, cluster):
-    picture = window.picture
+    topology = window.topology
     window.faults.part([[1, 4], [2, 3, 5]])
-    qtbot.waitUntil(lambda: picture.groups == [[1, 4], [2, 3, 5]])
-    middle = picture.width() / 2
+    qtbot.waitUntil(lambda: topology.groups == [[1, 4], [2, 3, 5]])
+    middle = topology.width() / 2
 
     def sides():
-        return [node for node, point in picture._points.items() if point.x() < middle]
+        return [node for node, point in topology._points.items() if point.x() < middle]
 
     qtbot.waitUntil(lambda: sorted(sides()) == [1, 4])
     assert window.faults.isVisible()
     window.faults.heal()
-    qtbot.waitUntil(lambda: picture.groups == [])
+    qtbot.waitUntil(lambda: topology.groups == [])
     # A split that this host has not caused shows by the leaders that nodes follow.
     follow = window.history.model.groups
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
-    qtbot.waitUntil(lambda: picture.groups == [[1, 2], [3, 4, 5]])
+    qtbot.waitUntil(lambda: topology.groups == [[1, 2], [3, 4, 5]])
     window.history.model.groups = follow
 
 

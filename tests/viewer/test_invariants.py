@@ -1,4 +1,4 @@
-"""The window shows an alarm if a promise of Raft is broken, and only then."""
+"""The viewer shows an alarm if an invariant of Raft is broken, and only then."""
 # ruff: noqa: F811
 
 from PyQt6.QtCore import Qt
@@ -12,40 +12,40 @@ from tests.viewer.test_viewer import boxes, cluster, column, fill, open_window, 
 
 
 def hears(window, frames):
-    """The window hears `frames`, with the time of now."""
+    """The viewer hears `frames`, with the time of now."""
     story = Story()
     story.now_ms = window.history.last_ms
     window.history.take([story.says(*frame[:3], **frame[3]) for frame in frames])
-    window.promises.refresh()
+    window.invariants.refresh()
 
 
 def test_a_missed_frame_is_no_alarm(window):
     hears(window, [appends(6, 90), appends(6, 90, lost=1)])
-    assert "promises hold" in window.promises.summary.text() and window.promises.isHidden()
+    assert "invariants hold" in window.invariants.summary.text() and window.invariants.isHidden()
 
 
 def test_each_alarm_shows_both_sides_until_it_is_closed(window, qtbot, tmp_path):
     window.recordings = tmp_path
     hears(window, [appends(6, 90), appends(7, 90), applied(8, 90, 9, 1), applied(9, 90, 9, 2)])
-    promises = window.promises
-    show, close = promises.buttons.values()
-    text = promises.label.text()
-    assert promises.isVisible() and "node 6 leads term 90, and node 7 leads term 90" in text
+    invariants = window.invariants
+    show, close = invariants.buttons.values()
+    text = invariants.label.text()
+    assert invariants.isVisible() and "node 6 leads term 90, and node 7 leads term 90" in text
     assert "node 6</b>" in text and "node 7</b>" in text
     show.click()
     assert not window.player.live and not window.player.playing
     window.player.go_live()
     close.click()
-    assert "node 8 has database" in promises.label.text()
+    assert "node 8 has database" in invariants.label.text()
     close.click()
-    assert promises.isHidden() and "broken: election safety" in promises.summary.text()
-    promises.summary.click()
+    assert invariants.isHidden() and "broken: election safety" in invariants.summary.text()
+    invariants.summary.click()
     assert "node 7 leads term 90" in boxes(window)[0]
     assert "a confirmed change is never lost" in boxes(window)[0]
 
 
 def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
-    """Else Qt would load pictures, from files or from other computers."""
+    """Else Qt would load images, from files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
     with DemoCluster(threaded=True) as cluster:
         one = open_window(cluster.port, cluster.key)
@@ -58,7 +58,7 @@ def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
         contents = [set_command("lamp", evil + end) for end in "ab"]
         hears(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
         for _ in range(2):  # what came before the entries
-            one.promises.buttons["Close"].click()
+            one.invariants.buttons["Close"].click()
         labels = [label for label in one.findChildren(QLabel) if "elsewhere" in label.text()]
         texts = [label.text() for label in labels] + [one.database.item(5, 0).toolTip()]
         one.docks.show("events")
@@ -66,8 +66,8 @@ def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
         row = ["<img" in event.text for event in one.events.model.rows].index(True)
         texts.append(one.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
         one.model.nodes[1].app = evil
-        qtbot.mouseMove(one.picture, one.picture._points[1].toPoint())
+        qtbot.mouseMove(one.topology, one.topology._points[1].toPoint())
         texts.append(QToolTip.text())
-        assert boxes(one) and {one.form.outcome, one.promises.label} <= set(labels)
+        assert boxes(one) and {one.form.outcome, one.invariants.label} <= set(labels)
         for text in texts:
             assert "&lt;img" in text and "<img" not in text

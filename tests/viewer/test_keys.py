@@ -22,7 +22,7 @@ CHANGES = {
     "bigger": lambda w: w._percent,
     "smaller": lambda w: w._percent,
     "whole": lambda w: w.isFullScreen(),
-    "beats": lambda w: w.picture.moving.beats,
+    "beats": lambda w: w.topology.moving.beats,
     "pause": lambda w: w.player.playing,
     **dict.fromkeys(("back", "step", "before", "next", "first", "live"), at),
     "slower": lambda w: w.player.speed_text,
@@ -31,7 +31,7 @@ CHANGES = {
     **dict.fromkeys(("power", "split", "stall", "lead", "heal"), acts),
     "fault": lambda w: any(one.isVisible() for one in w.findChildren(QDialog)),
     "write": lambda w: w.focusWidget().accessibleName(),
-    **dict.fromkeys(("promises", "slow", "still", "press"), boxes),
+    **dict.fromkeys(("invariants", "slow", "still", "press"), boxes),
     "help": boxes,
     "tour": lambda w: w.guide.isVisible(),
     "quit": lambda w: w.isVisible(),
@@ -55,7 +55,7 @@ def prepare(window, name):
         window.player.playing = False
     QApplication.processEvents()  # the closed panel gives its room back
     window.activateWindow()
-    window.picture.setFocus()
+    window.topology.setFocus()
 
 
 def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, monkeypatch):  # noqa: F811

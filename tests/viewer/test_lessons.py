@@ -25,12 +25,12 @@ def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
     qtbot.waitUntil(lambda: window.focusWidget() is yes)  # the lesson has paused
     assert story.question in strip.label.text() and yes.isVisible() and not following.isVisible()
     assert len(window.model.nodes) >= 3 and story.moral not in strip.label.text()
-    height = window.picture.height()
+    height = window.topology.height()
     yes.click()
     qtbot.waitUntil(lambda: story.moral in strip.label.text())
     right = ", as you said" if story.answer == "Yes" else ""
     assert f"<b>{story.answer}</b>{right}." in strip.label.text()
-    assert window.model.alarms == 0 and window.picture.height() == height
+    assert window.model.alarms == 0 and window.topology.height() == height
     assert following.isVisible() == (name != list(LESSONS)[-1])
 
 

@@ -1,4 +1,4 @@
-"""The panels around the picture, and the preferences of the user."""
+"""The panels around the topology view, and the preferences of the user."""
 # ruff: noqa: F811
 
 from itertools import count
@@ -48,7 +48,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     again = open_window(cluster.port, cluster.key, look=None, preferences=kept())
     assert open_panels(again) == {"database", "nodes", "events"}
     assert again.docks.docks["events"].isFloating()
-    assert theme.look == theme.LIGHT and again._percent == 110 and not again.picture.moving.beats
+    assert theme.look == theme.LIGHT and again._percent == 110 and not again.topology.moving.beats
     again.actions_by_name["layout"].trigger()
     assert open_panels(again) == {"database"}
 
@@ -110,29 +110,29 @@ def test_the_health_of_nodes_is_also_in_a_recording(window, qtbot, cluster, tmp_
 
 
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
-    picture = window.picture
-    qtbot.waitUntil(lambda: len(list(picture._moving_marks())) > 5)
+    topology = window.topology
+    qtbot.waitUntil(lambda: len(list(topology._moving_marks())) > 5)
     window.player.toggle()
     qtbot.wait(100)
-    free = [p for _, p, _ in picture._moving_marks() if picture.node_at(p) is None]
+    free = [p for _, p, _ in topology._moving_marks() if topology.node_at(p) is None]
     point = free[0].toPoint()
-    mark = picture.mark_at(QPointF(point))
-    qtbot.mouseClick(picture, LEFT, pos=point)
+    mark = topology.mark_at(QPointF(point))
+    qtbot.mouseClick(topology, LEFT, pos=point)
     message = window.frames.heard.message
     assert (message.src, message.seq, message.type) == (mark.src, mark.seq, mark.type)
 
 
 def test_clicks_and_keys_choose_nodes_and_values(window, qtbot):
-    qtbot.mouseClick(window.picture, LEFT, pos=window.picture._points[1].toPoint())
-    assert window.picture.selected == 1
-    assert "Node 1 is chosen" in window.picture.accessibleDescription()
+    qtbot.mouseClick(window.topology, LEFT, pos=window.topology._points[1].toPoint())
+    assert window.topology.selected == 1
+    assert "Node 1 is chosen" in window.topology.accessibleDescription()
     window.database.cellClicked.emit(4, 2)
-    assert (window.picture.selected, window.form.place.text()) == (3, "4")
+    assert (window.topology.selected, window.form.place.text()) == (3, "4")
     window.database.setFocus()
     window.database.setCurrentCell(1, 0)
     qtbot.keyClick(window.database, Qt.Key.Key_Right)
     qtbot.keyClick(window.database, Qt.Key.Key_Return)
-    assert (window.picture.selected, window.form.place.text()) == (2, "1") and window.player.live
+    assert (window.topology.selected, window.form.place.text()) == (2, "1") and window.player.live
     assert window.form.node.text() == "", "a click does not fill in the node"
 
 

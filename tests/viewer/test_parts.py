@@ -1,4 +1,4 @@
-"""What is at the pins of simulated nodes: the picture, and the mouse."""
+"""What is at the pins of simulated nodes: the topology view, and the mouse."""
 
 import pytest
 from PyQt6.QtCore import Qt
@@ -34,7 +34,7 @@ def window(open_window, tmp_path, qtbot):  # noqa: F811
 
 def places(window):
     """{(node, kind): (its middle, the part)}"""
-    found = window.picture._parts._places
+    found = window.topology._parts._places
     return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in found}
 
 
@@ -45,7 +45,7 @@ def shown(window, node, kind, pin, what):
 def click(window, qtbot, *which, share=0.5, **how):
     box = places(window)[which][0]
     at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
-    qtbot.mouseClick(window.picture, LEFT, pos=at.toPoint(), **how)
+    qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **how)
 
 
 def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monkeypatch):

@@ -1,4 +1,4 @@
-"""The window shows the past: keys, the timeline, recordings."""
+"""The viewer shows the past: keys, the timeline, recordings."""
 # ruff: noqa: F811
 
 import pytest
@@ -27,7 +27,7 @@ def recorded(window, qtbot, tmp_path):
     do(window, qtbot, "set", 2, 34)
     qtbot.wait(500)
     qtbot.waitUntil(window.isActiveWindow)
-    window.picture.setFocus()
+    window.topology.setFocus()
     return window
 
 
@@ -43,7 +43,7 @@ def replayed(qtbot, path):
 
 def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
-    qtbot.waitUntil(lambda: recorded.picture.past is not None)
+    qtbot.waitUntil(lambda: recorded.topology.past is not None)
     at_ms, before = recorded.player.at_ms, state(recorded.model)
     assert recorded.timeline.isVisible() and recorded.actions_by_name["pause"].text() == "&Play"
     cluster.kill(1)
@@ -52,7 +52,7 @@ def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
     assert "node 1 leads" in recorded.state.text() and not recorded.form.isEnabled()
     qtbot.keyClick(recorded, Key.Key_End)
     qtbot.waitUntil(lambda: "node 2 leads" in recorded.state.text())
-    assert recorded.player.live and recorded.form.isEnabled() and recorded.picture.past is None
+    assert recorded.player.live and recorded.form.isEnabled() and recorded.topology.past is None
 
 
 def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, cluster):
@@ -84,7 +84,7 @@ def test_a_click_on_an_event_shows_its_moment(recorded, qtbot):
     qtbot.waitUntil(lambda: len(rows.rows) > 3)
     row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
     recorded.events.view.clicked.emit(rows.index(row))
-    assert recorded.player.at_ms == rows.rows[row].at_ms and recorded.picture.selected == 1
+    assert recorded.player.at_ms == rows.rows[row].at_ms and recorded.topology.selected == 1
 
 
 @pytest.mark.slow

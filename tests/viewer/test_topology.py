@@ -1,4 +1,4 @@
-"""The picture of the nodes: texts do not overlap, marks move, and shapes are enough without
+"""The topology view of the nodes: texts do not overlap, marks move, and shapes are enough without
 colours."""
 
 from itertools import combinations
@@ -12,7 +12,7 @@ from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.moving_marks import MARKS_MAX, MOVING_MS, SIGNS, MovingMarks
-from raftnow.host_ui.viewer.topology import Picture
+from raftnow.host_ui.viewer.topology import TopologyView
 from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, VOTE_REQUEST
 from raftnow.tools.demo.demo import Demo
 from tests.viewer.test_viewer import open_window  # noqa: F401
@@ -30,12 +30,12 @@ class Reader(QPainter):
         super().drawText(*given)
 
 
-def written(picture):
-    """(text, left, top, width, height) of each text in the picture."""
-    image = QImage(picture.size(), QImage.Format.Format_RGB32)
+def written(topology):
+    """(text, left, top, width, height) of each text in the topology view."""
+    image = QImage(topology.size(), QImage.Format.Format_RGB32)
     reader = Reader(image)
     reader.texts = []
-    picture.paint(reader)
+    topology.paint(reader)
     reader.end()
     return reader.texts
 
@@ -43,7 +43,7 @@ def written(picture):
 @pytest.mark.parametrize("percent", [100, 140])
 @pytest.mark.parametrize("nodes", [5, 20])
 @pytest.mark.slow
-def test_texts_do_not_overlap_and_are_inside_the_picture(
+def test_texts_do_not_overlap_and_are_inside_the_topology_view(
     open_window,  # noqa: F811
     qtbot,
     tmp_path,
@@ -56,12 +56,12 @@ def test_texts_do_not_overlap_and_are_inside_the_picture(
         window.resize(1366, 768)
         qtbot.waitUntil(lambda: len(window.model.nodes) == nodes)
         qtbot.wait(1000)  # the nodes move to their places
-        texts = written(window.picture)
+        texts = written(window.topology)
         window._scale(100)
         assert {"1", str(nodes), "this host", "leader"} <= {text[0] for text in texts}
         for one, left, top, wide, high in texts:
-            assert left >= 0 and left + wide <= window.picture.width(), one
-            assert top >= -3 and top + high <= window.picture.height() + 3, one
+            assert left >= 0 and left + wide <= window.topology.width(), one
+            assert top >= -3 and top + high <= window.topology.height() + 3, one
         for (one, x, y, w, h), (other, u, v, t, s) in combinations(texts, 2):
             common = min(x + w, u + t) - max(x, u), min(y + h, v + s) - max(y, v)
             # The box of a text is higher than its letters.
@@ -76,22 +76,22 @@ def grey(image):
 @pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT], ids=lambda look: look.name)
 def test_signs_and_roles_differ_without_colours_and_words(qtbot, look):
     assert len({shape for shape, _ in SIGNS.values()}) == len(SIGNS)
-    model, pictures = Model(), {}
+    model, screenshots = Model(), {}
     theme.apply(look)
-    picture = Picture(model)
-    qtbot.addWidget(picture)
-    picture.resize(400, 400)
+    topology = TopologyView(model)
+    qtbot.addWidget(topology)
+    topology.resize(400, 400)
     for role in (LEADER, FOLLOWER, CANDIDATE, "silent"):
         is_silent = role == "silent"
         model.nodes = {3: NodeState(3, 0, is_silent, None if is_silent else role, term=1)}
-        picture.show_moment(model, 0)
-        at = picture._points[3].toPoint()
-        size = int(picture.size_px)
-        pictures[role] = (
-            picture.grab().toImage().copy(at.x() - size, at.y() - size, 2 * size, 2 * size)
+        topology.show_moment(model, 0)
+        at = topology._points[3].toPoint()
+        size = int(topology.size_px)
+        screenshots[role] = (
+            topology.grab().toImage().copy(at.x() - size, at.y() - size, 2 * size, 2 * size)
         )
-    for one, other in combinations(pictures, 2):
-        pairs = zip(grey(pictures[one]), grey(pictures[other]), strict=True)
+    for one, other in combinations(screenshots, 2):
+        pairs = zip(grey(screenshots[one]), grey(screenshots[other]), strict=True)
         assert sum(abs(a - b) > 60 for a, b in pairs) > 40, (one, other)
 
 
@@ -101,12 +101,12 @@ def test_the_title_of_a_group_counts_votes_of_live_voters(qtbot, is_dead, votes)
     model = Model()
     for node, leader in enumerate((1, 2, 2, 1, 1), 1):
         model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
-    picture = Picture(model)
-    qtbot.addWidget(picture)
-    picture.resize(800, 600)
+    topology = TopologyView(model)
+    qtbot.addWidget(topology)
+    topology.resize(800, 600)
     for now_ms in (0, 1500):
-        picture.show_moment(model, now_ms, {3: None} if is_dead else {})
-    titles = [text[0] for text in written(picture) if "of 3" in text[0]]
+        topology.show_moment(model, now_ms, {3: None} if is_dead else {})
+    titles = [text[0] for text in written(topology) if "of 3" in text[0]]
     assert titles == ["1 of 3 votes, cut off", f"{votes} of 3 votes, cut off"]
 
 

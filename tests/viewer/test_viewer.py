@@ -1,4 +1,4 @@
-"""The window with a DemoCluster: form, tables, problems, and how it ends."""
+"""The viewer with a DemoCluster: form, tables, problems, and how it ends."""
 
 import os
 import signal
@@ -193,8 +193,8 @@ def test_roles_and_values_of_a_dead_node(window, qtbot, cluster):
 
 
 def test_a_change_after_the_leader_was_killed_goes_to_another_node(window, qtbot, cluster):
-    at = window.picture._points[1].toPoint()
-    qtbot.mouseClick(window.picture, Qt.MouseButton.RightButton, pos=at)
+    at = window.topology._points[1].toPoint()
+    qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
     QApplication.activePopupWidget().close()
     cluster.kill(1)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
@@ -312,10 +312,10 @@ def test_many_frames_at_once_are_not_lost(open_window, qtbot):
         thread.start()
         heard = []
         cluster.world.on_frame = heard.append
-        painted = window.picture.painted
+        painted = window.topology.painted
         frames = window.link.client.frames
         try:
-            qtbot.waitUntil(lambda: window.picture.painted > painted + 20 and len(heard) > 100)
+            qtbot.waitUntil(lambda: window.topology.painted > painted + 20 and len(heard) > 100)
         finally:
             stop.set()
             thread.join()

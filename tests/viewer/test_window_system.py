@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
 SCREEN = ["xvfb-run", "--auto-servernum", "--server-args=-screen 0 1366x768x24", sys.executable]
 ENVIRONMENT = {key: value for key, value in os.environ.items() if key != "QT_QPA_PLATFORM"}
 
-PICTURE = """
+SCREENSHOT = """
 import pathlib, sys
 from rigs.docs.screenshots import photograph, window_of, write
 with window_of() as (_, window):
@@ -31,7 +31,7 @@ def test_a_change_typed_into_the_form_is_seen_in_all_columns(tmp_path):
 
     path = tmp_path / "demo.png"
     subprocess.run(
-        [*SCREEN, "-c", PICTURE, path], cwd=ROOT, env=ENVIRONMENT, timeout=WAIT_S, check=True
+        [*SCREEN, "-c", SCREENSHOT, path], cwd=ROOT, env=ENVIRONMENT, timeout=WAIT_S, check=True
     )
     image = QImage(str(path))
     assert image.width() >= 1100 and image.height() >= 700

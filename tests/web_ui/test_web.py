@@ -1,5 +1,5 @@
-"""The page of a cluster that lives elsewhere: who may see and change it, and what it says if it is
-away."""
+"""The web UI of a cluster that lives elsewhere: who may see and change it, and what it says if
+it is away."""
 
 import asyncio
 import base64
@@ -8,7 +8,7 @@ import pytest
 from aiohttp import WSServerHandshakeError
 from aiohttp.test_utils import TestClient, TestServer
 
-from raftnow.host_ui import web_server as pages
+from raftnow.host_ui import web_server as web_server
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.demo.demo import Demo
 from rigs.docs.browsing import free_port, leader, serving
@@ -20,7 +20,7 @@ def browsed(script, password=""):
     """Run `script(browser)`, which has no cookie yet."""
 
     async def main(cluster):
-        server = pages.Server(cluster.cluster, password)
+        server = web_server.Server(cluster.cluster, password)
         async with TestClient(TestServer(server.app())) as browser:
             browser.cluster = cluster
             await script(browser)
@@ -44,30 +44,30 @@ async def socket(browser, **headers):
 
 
 async def until(screen, is_there):
-    """The first picture in which that is there."""
+    """The first view state in which that is there."""
     while True:
-        picture = (await screen.receive_json(timeout=WAIT_S)).get("picture")
-        if picture and is_there(picture):
-            return picture
+        view_state = (await screen.receive_json(timeout=WAIT_S)).get("viewState")
+        if view_state and is_there(view_state):
+            return view_state
 
 
 def test_a_change_is_made_and_a_wrong_one_is_explained():
     async def script(browser):
         screen = await socket(browser)
-        await until(screen, lambda picture: picture["places"])
+        await until(screen, lambda view_state: view_state["places"])
         for wrong in ("?", "[]", '["_news"]', '["go", []]', '["go", NaN]', '["set", 1, 2]'):
             await screen.send_str(wrong)
         await screen.send_json(["set", "2", "34"])
-        picture = await until(screen, lambda picture: picture["places"][2][1] == "34")
-        assert picture["title"] == "Node 1 leads" and len(picture["nodes"]) == 5
+        view_state = await until(screen, lambda view_state: view_state["places"][2][1] == "34")
+        assert view_state["title"] == "Node 1 leads" and len(view_state["nodes"]) == 5
         await screen.send_json(["set", "2", "many"])
-        picture = await until(screen, lambda picture: picture["said"])
-        while picture["said"][0][0] == "good":
-            picture = await until(screen, lambda picture: picture["said"])
-        assert "whole number" in picture["said"][0][1]
+        view_state = await until(screen, lambda view_state: view_state["notices"])
+        while view_state["notices"][0][0] == "good":
+            view_state = await until(screen, lambda view_state: view_state["notices"])
+        assert "whole number" in view_state["notices"][0][1]
         await screen.send_json(["fault", "mute 1"])
-        picture = await until(screen, lambda picture: picture["said"])
-        assert "only simulated nodes" in picture["said"][0][1]
+        view_state = await until(screen, lambda view_state: view_state["notices"])
+        assert "only simulated nodes" in view_state["notices"][0][1]
 
     browsed(script)
 
@@ -76,13 +76,13 @@ def test_a_change_is_made_and_a_wrong_one_is_explained():
 def test_a_page_is_told_that_the_cluster_is_away():
     async def script(browser):
         screen = await socket(browser)
-        await until(screen, lambda picture: picture["title"] == "Node 1 leads")
+        await until(screen, lambda view_state: view_state["title"] == "Node 1 leads")
         browser.cluster.network.is_down = True
-        await until(screen, lambda picture: picture["title"] == "No node is heard")
-        picture = await until(screen, lambda picture: picture["trouble"])
-        assert "nothing heard from the collector" in picture["trouble"]
+        await until(screen, lambda view_state: view_state["title"] == "No node is heard")
+        view_state = await until(screen, lambda view_state: view_state["trouble"])
+        assert "nothing heard from the collector" in view_state["trouble"]
         browser.cluster.network.is_down = False
-        await until(screen, lambda picture: picture["title"] == "Node 1 leads")
+        await until(screen, lambda view_state: view_state["title"] == "Node 1 leads")
 
     browsed(script)
 
@@ -103,28 +103,28 @@ def test_pages_of_others_neither_see_nor_change_it():
 
 
 def test_others_need_the_password(monkeypatch):
-    monkeypatch.setattr(pages, "GUESS_S", 0.01)
+    monkeypatch.setattr(web_server, "GUESS_S", 0.01)
 
     async def script(browser):
         for path in ("/", "/socket", "/page.js"):
             assert await status(browser, path) == 401
         for text, code in (("me:täglich", 401), ("secret", 401), ("me:secret", 200)):
             assert await status(browser, **coded(text)) == code
-        await until(await socket(browser), lambda picture: picture["nodes"])  # by the cookie
+        await until(await socket(browser), lambda view_state: view_state["nodes"])  # by the cookie
 
     browsed(script, "secret")
 
 
 def test_pages_are_few(monkeypatch):
-    monkeypatch.setattr(pages, "PAGES_MAX", 2)
+    monkeypatch.setattr(web_server, "PAGES_MAX", 2)
 
     async def script(browser):
         first, second = [await socket(browser) for _ in range(2)]
-        await until(second, lambda picture: picture["nodes"])
+        await until(second, lambda view_state: view_state["nodes"])
         third = await socket(browser)
         assert (await third.receive()).extra.startswith("Too many pages")
         await first.close()
-        await until(await socket(browser), lambda picture: picture["nodes"])
+        await until(await socket(browser), lambda view_state: view_state["nodes"])
 
     browsed(script)
 

@@ -156,7 +156,7 @@ def bridge(
     ] = "127.0.0.1",
     port: Annotated[int, typer.Option(help="The UDP port for the other commands.")] = PORT,
 ):
-    """Connect a collector on USB with the window and the other commands.
+    """Connect a collector on USB with the viewer and the other commands.
 
     Leave this running while you use them.
     """

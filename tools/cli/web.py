@@ -29,9 +29,9 @@ def web(
     cluster: ClusterFile = "",
 ):
     """Show and change the cluster in a browser, also on a phone."""
-    pages = import_extra("raftnow.host_ui.web_server", "web")
+    web_server = import_extra("raftnow.host_ui.web_server", "web")
     password = password or secrets.token_hex(4)
-    server = pages.Server(Cluster.load(cluster), password if others else "")
+    server = web_server.Server(Cluster.load(cluster), password if others else "")
 
     def ready():
         if others:

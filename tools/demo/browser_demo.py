@@ -12,7 +12,7 @@ from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.timeline import History, Live
-from raftnow.host_ui.web_ui.presenter import Page
+from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.app_output import AppOutput
 from raftnow.tools.demo.apps import TURN_MS
@@ -21,7 +21,7 @@ from raftnow.tools.demo.world import LiveWorld
 
 NODES = 5
 SEED = 7  # with a fixed seed, the whole class sees the same first leader
-PICTURE_S = 0.04
+REFRESH_S = 0.04
 EXAMPLES = ("lamp", "rainbow", "blink", "buzzer", "thermostat")
 
 
@@ -48,7 +48,7 @@ class End:
 
 
 class BrowserDemo:
-    """Simulated nodes, and the data for the page that shows them."""
+    """Simulated nodes, and the data for the web UI that shows them."""
 
     def __init__(self) -> None:
         self._printed: list[str] = []
@@ -60,11 +60,11 @@ class BrowserDemo:
         title, key = self.cluster.title, self.cluster.key
         self._link = Link("here", 0, title, key, udp=End(cable))
         self._live = Live(title, self._link.now_ms())
-        self._page = Page(self._link, self._live, perform)
-        self._picture_s = 0.0
+        self._presenter = Presenter(self._link, self._live, perform)
+        self._refresh_s = 0.0
 
     def about(self) -> str:
-        """What the page needs at its start, as JSON."""
+        """What the web UI needs at its start, as JSON."""
         folder = ROOT / "examples"
         examples = {name: (folder / (name + ".py")).read_text("utf-8") for name in EXAMPLES}
         return json.dumps({"name": "", "lessons": LESSONS, "examples": examples})
@@ -77,29 +77,29 @@ class BrowserDemo:
         self._collector.turn(now_s)
         self._output.turn(now_s)
         self._live.follow(self._link, self._link.now_ms())
-        self._link.client.finished()  # empties the list; the page looks at its commands itself
-        if now_s < self._picture_s:
+        self._link.client.finished()  # empties the list; the web UI looks at its commands itself
+        if now_s < self._refresh_s:
             return ""
-        self._picture_s = now_s + PICTURE_S
+        self._refresh_s = now_s + REFRESH_S
         printed = self._printed[:]
         self._printed.clear()
-        return json.dumps(self._page.picture() | {"printed": printed})
+        return json.dumps(self._presenter.view_state() | {"printed": printed})
 
     def obey(self, order: str) -> None:
-        """Carry out an order of the page, as JSON."""
+        """Carry out an order of the web UI, as JSON."""
         name, *how = json.loads(order)
         if name == "run":
             self.world.own_app = {}
             self.world.run(2 * TURN_MS)  # so that the same app starts again
             self.world.own_app = {"app": how[0].encode()}
         else:
-            self._page.obey((name, *how))
+            self._presenter.obey((name, *how))
 
 
 def perform(name: str) -> History:
     """Play a lesson."""
     from raftnow.tools.sim.scenario import (
-        perform,  # later, as the import would delay the first picture
+        perform,  # later, as the import would delay the first view state
     )
 
     return perform(name)

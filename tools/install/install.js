@@ -58,7 +58,7 @@ navigator.serial?.addEventListener("connect", ({ target }) => {
 const page = {
   port,
   usb: () => [device?.getInfo().usbVendorId, device?.getInfo().usbProductId],
-  say: (text) => $("said").append(make("li", { textContent: text })),
+  say: (text) => $("log").append(make("li", { textContent: text })),
   progress: (value, max) => set($("written"), { max, value }),
   confirm: async (question) => confirm(question),
   load: async (name) => {
@@ -166,7 +166,7 @@ $("gateway").onsubmit = () => false;
 $("go").onclick = async () => {
   set($("outcome"), { textContent: "", className: "" });
   set($("trouble"), { textContent: "", hidden: true });
-  $("said").replaceChildren();
+  $("log").replaceChildren();
   $("go").disabled = true;
   try {
     await choose();

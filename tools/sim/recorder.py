@@ -8,7 +8,7 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import FOLLOWER
 from raftnow.tools.sim.node import codec_of
 
-# Actions that the viewer shows in its picture, with its names for them.
+# Actions that the viewer shows in its topology view, with its names for them.
 _ORDERS = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
 # Actions that are not shown as events: the frames show them, or they last for the whole run.
 _UNTOLD = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
