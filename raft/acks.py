@@ -15,7 +15,7 @@ committed.
 """
 
 from raftnow.raft.membership import MEMBERS_MAX
-from raftnow.raft.message import ACK, FOLLOWER, NOBODY, PROMISED, SUCCESS, VOTE, VOTER, const
+from raftnow.raft.message import ACK, FOLLOWER, LEASE_GRANTED, NOBODY, SUCCESS, VOTE, VOTER, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -188,7 +188,7 @@ class AckState:
         self.leader_commit = 0
         # Our next ack names the newest AppendEntries, by its epoch and sequence.
         self.epoch = self.seq = 0
-        self.promised = False  # whether we have given the promise that it asks for
+        self.grants_lease = False  # whether we have given the promise that it asks for
         self.acked_by = 0  # bits of the nodes that have also answered it
         self.cancel_reply()
 
@@ -221,7 +221,7 @@ def note_append(raft: "Raft", message: "Message") -> None:
     ack_state.leader = message.sender
     ack_state.epoch = message.epoch
     ack_state.seq = message.seq
-    ack_state.promised = message.promise_ms <= raft.settings.promise_ms
+    ack_state.grants_lease = message.lease_grant_ms <= raft.settings.lease_grant_ms
     ack_state.acked_by = 0
 
 
@@ -320,7 +320,7 @@ def reply_if_due(raft: "Raft") -> None:
     answer = raft.outbox.add(ACK, raft.leader, raft.term)
     answer.dst_epoch = ack_state.epoch
     answer.acked_seq = ack_state.seq
-    answer.flags = PROMISED if ack_state.promised else 0
+    answer.flags = LEASE_GRANTED if ack_state.grants_lease else 0
     answer.overheard = 0
     if ack_state.gap_index is None:
         answer.flags |= SUCCESS
@@ -365,7 +365,7 @@ def on_ack(raft: "Raft", message: "Message") -> None:
         ack_state.acks.clear()  # some are of former members; the leader tells us what is committed
     ack_state.acks[message.sender] = max(ack_state.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
-    if message.acked_seq == ack_state.seq and message.flags & PROMISED:
+    if message.acked_seq == ack_state.seq and message.flags & LEASE_GRANTED:
         # The leader reads the bits by its own configuration.
         if message.index >= ack_state.matched_index >= raft.configuration_index:
             place = raft.configuration.place(message.sender)

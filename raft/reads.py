@@ -143,7 +143,7 @@ class Reads:
             # have committed entries that it has not sent yet.
             read.noted_index = max(raft.sent_index, raft.commit_index)
             read.after_seq = raft.append_seq
-            if read.level == codes.LEASE and raft.lease_holds():
+            if read.level == codes.LEASE and raft.has_lease():
                 read.index = read.noted_index
                 return
             if raft.now_ms >= raft.quiet_until_ms:

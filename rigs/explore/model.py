@@ -205,7 +205,7 @@ class Model:
         message.sender = identity(message.src, 1)
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
-        message.promise_ms = 0
+        message.lease_grant_ms = 0
         message.ack_mask = _ALL  # all send an ack; as any may get lost, that covers fewer acks, too
         message.entries = list(entries)
         if message.type == VOTE_REQUEST:
@@ -322,7 +322,7 @@ def unpack(core, packed, durable):
     core.configuration_index = 1 if entries else 0
     core.append_seq = core.first_seq = 0
     core.now_ms = 0
-    core.leader_contact_ms = core.promised_until_ms = core.no_vote_until_ms = -_LONG
+    core.leader_contact_ms = core.lease_granted_until_ms = core.no_vote_until_ms = -_LONG
     core.election_at_ms = core.heartbeat_at_ms = core.transfer_until_ms = _LONG
 
 

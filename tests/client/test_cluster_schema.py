@@ -111,7 +111,7 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
 @pytest.mark.parametrize(
     "path, value, advice",
     [
-        (("settings", "promise_ms"), 500, "'promise_ms' is computed from other settings"),
+        (("settings", "lease_grant_ms"), 500, "'lease_grant_ms' is computed from other settings"),
         (("key",), "abc", "32 to 128 hexadecimal digits"),
         (("next_key",), "00", "next_key"),
         (("settings", "chanel"), 1, "did you mean 'channel'? Write it at the top"),

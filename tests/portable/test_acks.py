@@ -10,9 +10,9 @@ from raftnow.raft.message import (
     COMMAND,
     EVERYONE,
     LEARNER,
+    LEASE_GRANTED,
     NOBODY,
     NOOP,
-    PROMISED,
     SUCCESS,
     VOTER,
 )
@@ -330,7 +330,7 @@ def test_the_leader_counts_acks_that_others_pass_on():
 def test_only_an_answer_to_the_same_frame_is_passed_on():
     """The leader takes it for one that it has heard: as a sign of life, and for its lease. It reads
     the bits by its own configuration."""
-    promise = {"index": 1, "flags": SUCCESS | PROMISED, "acked_seq": 1}
+    promise = {"index": 1, "flags": SUCCESS | LEASE_GRANTED, "acked_seq": 1}
     for other, configuration_index, passed_on in (
         ({}, 1, 0b00010),
         ({"acked_seq": 0}, 1, 0),
@@ -351,7 +351,7 @@ def test_who_has_answered_does_not_hold_what_comes_later():
     table, raft = follower(ack_mask=0b10010)
     pass_ms(table, SLOT_MS)
     hear(table, append([], 1, 1, seq=6, ack_mask=0b10010))
-    hear(table, ack(2, 1, flags=SUCCESS | PROMISED, acked_seq=6))
+    hear(table, ack(2, 1, flags=SUCCESS | LEASE_GRANTED, acked_seq=6))
     hear(table, append([ENTRY], 1, 1, seq=5))
     pass_ms(table, SLOT_MS)
     assert [(answer.index, answer.overheard) for answer in sent(table)][-1] == (2, 0)

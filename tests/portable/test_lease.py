@@ -12,10 +12,10 @@ from raftnow.raft.message import (
     GRANTED,
     LEADER,
     LEASE,
+    LEASE_GRANTED,
     LINEARIZABLE,
     NOBODY,
     PRE,
-    PROMISED,
     REMOVED,
     SUCCESS,
     TIMEOUT_NOW,
@@ -25,14 +25,14 @@ from raftnow.raft.message import (
 from raftnow.raft.settings import Settings
 from tests.portable.network import LONG_MS, Member, Table, name, told
 
-PROMISE_MS = Settings().promise_ms
+LEASE_GRANT_MS = Settings().lease_grant_ms
 LEASE_MS = Settings().lease_ms
 
 
 def at(table, ms):
     """The leader's clock shows `ms`: does it hold a lease?"""
     table[1].now_ms = ms
-    return table[1].lease_holds()
+    return table[1].has_lease()
 
 
 def heartbeat(table, leader=1):
@@ -64,7 +64,7 @@ def led(n=3, settings=None):
     table = Table(n, settings)
     table.elect(1)
     quiet(table)
-    assert not table[1].lease_holds()
+    assert not table[1].has_lease()
     return table
 
 
@@ -73,7 +73,7 @@ def quiet(table):
     table.wait(LONG_MS)
     for follower in table[1].followers.values():
         follower.last_contact_ms = table.now_ms
-        follower.promises = False
+        follower.grants_lease = False
 
 
 def grants(table, me, now_ms, term=9, flags=0):
@@ -97,7 +97,7 @@ def test_a_lease_lasts_the_promise_less_the_drift():
         assert Settings(drift_percent=drift).lease_ms == lease_ms
     for drift in range(51):
         settings = Settings(election_min_ms=1000, election_max_ms=2000, drift_percent=drift)
-        assert settings.lease_ms * 100 <= (settings.promise_ms - 1) * (100 - drift)
+        assert settings.lease_ms * 100 <= (settings.lease_grant_ms - 1) * (100 - drift)
 
 
 def test_it_starts_when_the_heartbeat_left_not_when_the_ack_came():
@@ -118,7 +118,7 @@ def test_it_counts_from_the_oldest_heartbeat_in_the_majority():
     table = led(5)
     first_ms = table.now_ms
     hear(table, answers(table, heartbeat(table), 2))
-    assert not table[1].lease_holds(), "two of five are no majority"
+    assert not table[1].has_lease(), "two of five are no majority"
     table.now_ms += 60
     hear(table, answers(table, heartbeat(table), 3))
     assert at(table, first_ms + LEASE_MS - 1) and not at(table, first_ms + LEASE_MS)
@@ -137,7 +137,7 @@ def test_only_acks_that_promise_count():
     seq = table[1].append_seq
     ack = told(ACK, 2, 1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
     table[1].step(ack, table.now_ms)
-    assert table[1].followers[name(2)].acked_seq == ack.acked_seq and not table[1].lease_holds()
+    assert table[1].followers[name(2)].acked_seq == ack.acked_seq and not table[1].has_lease()
 
 
 def test_a_promise_longer_than_it_keeps_is_not_given():
@@ -149,12 +149,12 @@ def test_a_promise_longer_than_it_keeps_is_not_given():
     table[2].now_ms = table.now_ms
     frames = heartbeat(table)
     acks = answers(table, frames, 2)
-    assert not table.read(acks[0][2]).flags & PROMISED
-    assert table[2].promised_until_ms <= table.now_ms
+    assert not table.read(acks[0][2]).flags & LEASE_GRANTED
+    assert table[2].lease_granted_until_ms <= table.now_ms
     hear(table, acks)
-    assert not table[1].lease_holds()
+    assert not table[1].has_lease()
     hear(table, answers(table, frames, 3))
-    assert table[1].lease_holds()
+    assert table[1].has_lease()
 
 
 def test_an_answer_to_an_old_term_promises_nothing():
@@ -164,7 +164,7 @@ def test_an_answer_to_an_old_term_promises_nothing():
     acks = answers(table, frames, 2)
     message = table.read(acks[0][2])
     assert message.flags == 0 and message.term == table[1].term + 1
-    assert table[2].promised_until_ms < table.now_ms
+    assert table[2].lease_granted_until_ms < table.now_ms
 
 
 # What ends it.
@@ -174,9 +174,9 @@ def test_it_is_void_from_before_the_order_to_take_over():
     """Rule 5; etcd-io/raft #99: the successor stands at once, whatever was promised."""
     table = led()
     hear(table, answers(table, heartbeat(table), 2, 3))
-    assert table[1].lease_holds()
+    assert table[1].has_lease()
     table[1].transfer(3)
-    assert not table[1].lease_holds() and not table.frames
+    assert not table[1].has_lease() and not table.frames
 
 
 def test_it_stays_void_for_the_rest_of_the_term_when_the_transfer_is_given_up():
@@ -189,14 +189,14 @@ def test_it_stays_void_for_the_rest_of_the_term_when_the_transfer_is_given_up():
     for _ in range(5):
         table.now_ms += 50
         hear(table, answers(table, heartbeat(table), 2))
-        assert not table[1].lease_holds()
+        assert not table[1].has_lease()
     table.cut = set()
     for follower in table[1].followers.values():
         follower.last_contact_ms = 0
     table.tick(50, [1])
     table.elect(1)
     hear(table, answers(table, heartbeat(table), 2))
-    assert table[1].lease_holds(), "a new term"
+    assert table[1].has_lease(), "a new term"
 
 
 def test_it_is_void_when_the_members_change_until_later_heartbeats_are_answered():
@@ -204,15 +204,15 @@ def test_it_is_void_when_the_members_change_until_later_heartbeats_are_answered(
     table = led(4)
     before = heartbeat(table)
     hear(table, answers(table, before, 2, 3))
-    assert table[1].lease_holds()
+    assert table[1].has_lease()
     late = answers(table, before, 4)
     order(table[1], 4, REMOVED)
-    assert not table[1].lease_holds()
+    assert not table[1].has_lease()
     hear(table, late)
-    assert not table[1].lease_holds()
+    assert not table[1].has_lease()
     after = heartbeat(table)
     hear(table, answers(table, after, 2))
-    assert table[1].lease_holds(), "two of three"
+    assert table[1].has_lease(), "two of three"
 
 
 def test_a_leader_that_is_being_removed_does_not_count_itself():
@@ -220,7 +220,7 @@ def test_a_leader_that_is_being_removed_does_not_count_itself():
     table = led(4)
     order(table[1], 1, REMOVED)
     hear(table, answers(table, heartbeat(table), 2))
-    assert table[1].role == LEADER and not table[1].lease_holds()
+    assert table[1].role == LEADER and not table[1].has_lease()
 
 
 # The promise.
@@ -235,9 +235,9 @@ def test_a_promise_holds_from_when_the_heartbeat_came():
         came_ms = table.now_ms
         table[2].become_follower(1, follows)
         assert not grants(table, 2, came_ms, 9, flags)
-        assert not grants(table, 2, came_ms + PROMISE_MS - 1, 9, flags)
+        assert not grants(table, 2, came_ms + LEASE_GRANT_MS - 1, 9, flags)
         assert table[2].term == 1
-        assert grants(table, 2, came_ms + PROMISE_MS, 9, flags)
+        assert grants(table, 2, came_ms + LEASE_GRANT_MS, 9, flags)
 
 
 # After a reboot.
@@ -250,9 +250,9 @@ def test_a_rebooted_voter_is_silent_for_the_longest_promise():
         answers(table, heartbeat(table), 2)
         table.crash(2)
         boot_ms = table.now_ms
-        assert not grants(table, 2, boot_ms + PROMISE_MS - 1, 9, flags)
+        assert not grants(table, 2, boot_ms + LEASE_GRANT_MS - 1, 9, flags)
         assert table[2].term == 1
-        assert grants(table, 2, boot_ms + PROMISE_MS, 9, flags)
+        assert grants(table, 2, boot_ms + LEASE_GRANT_MS, 9, flags)
 
 
 def test_a_rebooted_voter_does_not_take_over_either():
@@ -261,11 +261,11 @@ def test_a_rebooted_voter_does_not_take_over_either():
     table.crash(2)
     boot_ms = table.now_ms
     hear(table, answers(table, heartbeat(table), 2))
-    assert table[1].lease_holds(), "but it may promise again at once"
+    assert table[1].has_lease(), "but it may promise again at once"
     take_over = told(TIMEOUT_NOW, 1, 1, dst=2)
-    table[2].step(take_over, boot_ms + PROMISE_MS - 1)
+    table[2].step(take_over, boot_ms + LEASE_GRANT_MS - 1)
     assert table[2].role == FOLLOWER and table[2].term == 1
-    table[2].step(take_over, boot_ms + PROMISE_MS)
+    table[2].step(take_over, boot_ms + LEASE_GRANT_MS)
     assert table[2].role != FOLLOWER and table[2].term == 2
 
 

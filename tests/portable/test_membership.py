@@ -12,9 +12,9 @@ from raftnow.raft.message import (
     GRANTED,
     LEADER,
     LEARNER,
+    LEASE_GRANTED,
     NOBODY,
     NOOP,
-    PROMISED,
     REMOVED,
     SNAPSHOT_ACK,
     SUCCESS,
@@ -315,7 +315,7 @@ def test_the_answers_of_others_have_no_say_and_neither_has_their_term():
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
         for src, incarnation in ((3, 1), (9, 1), (2, 2), (2, 0)):
             table[1].stranger = NOBODY
-            message = told(kind, src, 99, incarnation=incarnation, flags=SUCCESS | PROMISED)
+            message = told(kind, src, 99, incarnation=incarnation, flags=SUCCESS | LEASE_GRANTED)
             table[1].step(message, table.now_ms)
             assert table[1].role == LEADER and table[1].term == 1, (kind, src)
             assert table[1].stranger == src

@@ -10,8 +10,8 @@ from raftnow.raft.message import (
     COUNTER_LIMIT,
     FOLLOWER,
     LEADER,
+    LEASE_GRANTED,
     NOOP,
-    PROMISED,
     SUCCESS,
 )
 from raftnow.raft.replication import advance_commit, on_append
@@ -139,7 +139,7 @@ def test_an_ack_names_the_end_of_its_own_frame():
     answers = []
     on_append(follower, told(APPEND, 1, 1, ack_mask=2, prev_index=1, prev_term=1, commit_index=1))
     follower.outbox.drain(lambda m: answers.append((m.flags, m.index)), True)
-    assert answers == [(SUCCESS | PROMISED, 1)]
+    assert answers == [(SUCCESS | LEASE_GRANTED, 1)]
 
 
 def test_commit_goes_only_as_far_as_the_frame_proves():
