@@ -150,9 +150,9 @@ def _fields(event):
 
 
 def _state(model, link):
-    trouble = link.trouble()
-    if trouble or not model.nodes:
-        return trouble or "looking for the nodes …"
+    diagnosis = link.diagnosis()
+    if diagnosis or not model.nodes:
+        return diagnosis or "looking for the nodes …"
     leader = model.leader()
     state = "no leader, term %s" % model.term
     if leader is not None:

@@ -80,17 +80,17 @@ def watch(
         Terminal(watching, seconds).run()
 
 
-def judged(history: History) -> Iterator[str]:
+def invariant_report(history: History) -> Iterator[str]:
     """Yield lines: which invariants of Raft hold in `history`, and the frames behind each alarm."""
-    judge = history.model.judge
+    checker = history.model.checker
     for name, invariant in PROPERTIES.items():
-        yield "%s %-21s %s" % ("✘" if name in judge.broken else "✔", name, invariant)
-    for alarm in judge.alarms:
+        yield "%s %-21s %s" % ("✘" if name in checker.broken else "✔", name, invariant)
+    for alarm in checker.alarms:
         yield "✘ %s: %s" % (alarm.property, alarm.text)
         for claim in (alarm.one, alarm.other):
             at_s = (claim.source.at_ms - history.first_ms) / 1000
             yield "    node %d, %.3f s, %s: %s" % (claim.node, at_s, claim.frame, claim.text)
-    yield "%d frames were checked, and %d missed" % (judge.frames, judge.missed)
+    yield "%d frames were checked, and %d missed" % (checker.frames, checker.missed)
 
 
 def watch_lines(

@@ -200,7 +200,7 @@ class Database:
     def check(self, command: bytes) -> int:
         """COMMITTED if `command` (bytes) is well formed, else BAD_COMMAND.
 
-        Only `apply` can tell whether there is room, and whether values match.
+        Only `apply` can tell whether there is space, and whether values match.
         """
         return BAD_COMMAND if parse(command) is None else COMMITTED
 
@@ -256,7 +256,7 @@ class Database:
         Raises ValueError, and changes nothing, if it is damaged or too large.
         """
         if len(image) > self.bytes_max:
-            text = "a snapshot of %d bytes, and the database has room for %d"
+            text = "a snapshot of %d bytes, and the database has space for %d"
             raise ValueError(text % (len(image), self.bytes_max))
         values = {}
         digest = at = 0

@@ -78,7 +78,7 @@ class Reads:
         self.tick()
 
     def on_read(self, message: "Message") -> None:
-        """A follower asks us for an index. If there is no room, it is ignored, and asks again."""
+        """A follower asks us for an index. If there is no space, it is ignored, and asks again."""
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
             return

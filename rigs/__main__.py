@@ -233,8 +233,8 @@ def regen():
         path.write_text(tables.rewritten(path, path.read_text()))
     report.write_document()
     try:
-        for story in scenarios.load_all():
-            story.rewrite()
+        for each in scenarios.load_all():
+            each.rewrite()
     except scenario.ScenarioError as error:
         fail(str(error))
 

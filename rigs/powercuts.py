@@ -1,6 +1,6 @@
 """Cuts the power at every operation of the journal's flash, and in the middle of it.
 
-A run records everything that a node writes to its journal. For each flash operation, `judge_run`
+A run records everything that a node writes to its journal. For each flash operation, `check_run`
 makes the flash that a power cut before or during it would have left. A node must be able to
 restart on that, without losing anything that was synced. It then goes on, up to a next power cut.
 At the end of the run, the flash is damaged as no power cut can do it: the journal must notice that.
@@ -25,7 +25,7 @@ _PROGRAM = 1
 _ERASE = 2
 _STATE = 3  # a new state: after a power cut, the node may find it or an earlier one
 _SYNCED = 4  # the newest state is synced: from now on, the node must find it
-_JUDGED = 5  # the power is cut only after this event: before it, the flash is filled
+_CHECKPOINT = 5  # the power is cut only after this event: before it, the flash is filled
 NO_SNAPSHOT = Snapshot(0, 0, b"")
 _DAMAGES = 6  # at the end of a run, the flash is damaged in so many ways, one at a time
 _AGAIN = "make powercuts SEED=%d SEEDS=1"
@@ -258,12 +258,12 @@ def record_run(make, seed):
     medium = make(chip)
     recorder(_STATE, text_of(Recovered()))
     use_journal(medium, rng, recorder, recorder.states, rng.below(make.past))
-    recorder(_JUDGED, "")
+    recorder(_CHECKPOINT, "")
     use_journal(medium, rng, recorder, recorder.states, make.actions)
     return bad, recorder.events
 
 
-class Judge:
+class PowerCutChecker:
     """Cuts the power again and again in a recorded run."""
 
     def __init__(self, make, seed, bad):
@@ -280,7 +280,7 @@ class Judge:
 
     def hear(self, kind, number, data):
         """The next event. Raises DataLost."""
-        if kind == _JUDGED:
+        if kind == _CHECKPOINT:
             self._counts = True
         elif kind == _STATE or kind == _SYNCED:
             follow(self._states, kind, data)
@@ -350,31 +350,31 @@ class Judge:
         self._restart(states, before, again - 1)
 
 
-def judge_run(make, seed):
+def check_run(make, seed):
     """Cut the power everywhere in the run of `seed`. Returns (flash operations, power cuts, what
     was lost or None)."""
     bad, events = record_run(make, seed)
-    judge = Judge(make, seed, bad)
+    checker = PowerCutChecker(make, seed, bad)
     lost = None
     try:
         for event in events:
-            judge.hear(*event)
-        judge.end()
+            checker.hear(*event)
+        checker.end()
     except DataLost as error:
         lost = str(error)
     except Exception as error:
         lost = repr(error)
-    return judge.operations, judge.cuts, lost
+    return checker.operations, checker.cuts, lost
 
 
 def run(seeds, first=1, tell=print):
-    """Judge `seeds` runs, from seed `first` on, on all cores of this host. Returns a dict for JSON.
+    """Check `seeds` runs, from seed `first` on, on all cores of this host. Returns a dict for JSON.
     Under `ring`, `lost` counts the nodes that lost something that was synced; `false` counts
     journals that reported damage after a mere power cut."""
     began = time.monotonic()
     counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
     with workers() as pool:
-        runs = pool.map(partial(judge_run, Ring), range(first, first + seeds))
+        runs = pool.map(partial(check_run, Ring), range(first, first + seeds))
         for seed, (operations, cuts, text) in enumerate(runs, first):
             counts["operations"] += operations
             counts["cuts"] += cuts

@@ -11,7 +11,7 @@ from functools import partial
 
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import settle
-from raftnow.tools.sim.histories import LINEARIZABILITY, judge
+from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.scenario_parser import CommandError, milliseconds
 from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
 from raftnow.tools.sim.world import BOOT_SPREAD_MS
@@ -69,7 +69,7 @@ class _Failure:
             else:
                 runner.world.run_until(self.violation.at_ms + _SLACK_US / 1000)
             if self.violation.property == LINEARIZABILITY:
-                judge(runner.world)
+                check_linearizability(runner.world)
 
         return campaign.broken_in(runner.world, go), done
 
@@ -131,7 +131,7 @@ def _told(seed, nodes, seconds):
     if violation is not None:
         return _Failure(options, actions, False, violation)
     told = list(actions)
-    for rest in (settle, judge):
+    for rest in (settle, check_linearizability):
         violation = violation or campaign.broken_in(world, partial(rest, world))
     if violation is not None:
         return _Failure(options, told, True, violation)

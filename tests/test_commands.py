@@ -122,7 +122,7 @@ def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypa
         return "".join(capsys.readouterr())
 
     monkeypatch.setattr(commands, "is_running", lambda path: False)
-    (tmp_path / "story.txt").write_text("# %s\nnodes 3\n----\nok\n" % ESCAPE)
+    (tmp_path / "scenario.txt").write_text("# %s\nnodes 3\n----\nok\n" % ESCAPE)
     (tmp_path / "wrong.txt").write_text("%s 3\n" % ESCAPE)
     (tmp_path / "backup.json").write_text(json.dumps({"values": {ESCAPE: 1}}))
     note = pack(Note(1, None, ESCAPE))
@@ -131,7 +131,7 @@ def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypa
     (tmp_path / "other.toml").write_text("%s = 1\n%s" % (json.dumps(ESCAPE), known))
     monkeypatch.setattr(apps, "lines", lambda found: ["node 1  " + ESCAPE])
     for words in (
-        "play story.txt",
+        "play scenario.txt",
         "play wrong.txt",
         "restore backup.json",
         "replay --lines one.raftlog",
@@ -147,7 +147,7 @@ def test_a_file_with_an_old_code_page_takes_all_that_is_printed(tmp_path):
     """As on Windows before Python 3.15. It lacks the ✔."""
     record = tmp_path / "one.raftlog"
     Writer(record, [header(1, 1)]).close()
-    command = [sys.executable, "-m", "raftnow", "judge", record]
+    command = [sys.executable, "-m", "raftnow", "check", record]
     environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
     assert done.returncode == 0 and "0 frames were checked" in done.stdout, done.stderr

@@ -106,7 +106,7 @@ class Deployment:
                 is_short = free_kb < message.total // 1024 + SPARE_KB
                 self._free_kb = free_kb if is_short else 0
                 if is_short:
-                    raise OSError("there is no room for it")
+                    raise OSError("there is no space for it")
                 self._download = app_files.Download(self._files, number, message.total)
             if self._download.lacks(message.offset):  # if not, it may be a recording
                 self._tries = 0

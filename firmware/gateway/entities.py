@@ -1,12 +1,12 @@
-"""The MQTT topics by which Home Assistant finds, shows and changes the cluster. ROOM is the
+"""The MQTT topics by which Home Assistant finds, shows and changes the cluster. CLUSTER is the
 cluster's name:
 
-    raftnow/ROOM/online             "online", or "offline": then the others may be old
-    raftnow/ROOM/database/lamp      the value of the place "lamp"
-    raftnow/ROOM/database/lamp/set  send a new value here
-    raftnow/ROOM/node/3             the state of node 3, as JSON
-    raftnow/ROOM/leader             the node that leads, or "none"
-    raftnow/ROOM/result             the outcome of the last change
+    raftnow/CLUSTER/online             "online", or "offline": then the others may be old
+    raftnow/CLUSTER/database/lamp      the value of the place "lamp"
+    raftnow/CLUSTER/database/lamp/set  send a new value here
+    raftnow/CLUSTER/node/3             the state of node 3, as JSON
+    raftnow/CLUSTER/leader             the node that leads, or "none"
+    raftnow/CLUSTER/result             the outcome of the last change
 
 The broker keeps a change until it is committed: if this node dies before, the next one gets it.
 Changes are made one at a time, in the order of their arrival.
@@ -53,9 +53,9 @@ class BrokerConnection:
         self._neighbours = neighbours
         self._writer = writer
         self._entities = settings.entities
-        self._room = settings.room
-        self._base = "raftnow/%s/" % level(self._room)
-        self._id = "raftnow_" + identifier(self._room)
+        self._cluster_name = settings.cluster_name
+        self._base = "raftnow/%s/" % level(self._cluster_name)
+        self._id = "raftnow_" + identifier(self._cluster_name)
         self.is_online = False  # the broker has accepted the connection
         self._told = {}  # {place: value}: what we have published, so no more than the database
         self._index = None  # the broker has the whole database as of this entry
@@ -84,7 +84,7 @@ class BrokerConnection:
             self._on_message(now_ms, *message)
         if self._wanted:
             self._change(now_ms)
-        if not client.has_room():
+        if not client.has_space():
             return
         if not self.is_online:
             self.is_online = True
@@ -200,7 +200,7 @@ class BrokerConnection:
         nodes = self._members()
         self._tell_state(0, "leader", str(raft.leader or "none"))
         for node in nodes:
-            if not self._client.has_room():
+            if not self._client.has_space():
                 return  # the others have their turn at the next look
             one = self._health.setdefault(node, [0, 0, None])
             frames = self._neighbours.count(node)
@@ -222,7 +222,7 @@ class BrokerConnection:
                 title = "node %d" % node
                 self._describe("binary_sensor", "node_%d" % node, state, title, options)
         for node in list(self._health):
-            if node and node not in nodes and self._client.has_room():
+            if node and node not in nodes and self._client.has_space():
                 del self._health[node]
                 self._forget_node(node)
 
@@ -248,7 +248,11 @@ class BrokerConnection:
             "unique_id": "%s_%s" % (self._id, name),
             "state_topic": self._base + state,
             "availability_topic": self._base + "online",
-            "device": {"identifiers": [self._id], "name": self._room, "manufacturer": "raftnow"},
+            "device": {
+                "identifiers": [self._id],
+                "name": self._cluster_name,
+                "manufacturer": "raftnow",
+            },
         }
         config.update(options)
         self._forget(component, name, json.dumps(config))

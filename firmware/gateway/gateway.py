@@ -57,11 +57,11 @@ _AGAIN_MS = const(60_000)  # until a node tries again: by then, the others have 
 class Settings:
     """The settings under `gateway`. `wifi`, `wifi_password`: of the router; `broker`: its IP
     address; `port`; `user`, `password`: of the broker; `entities`: {place: {option: value}}, with
-    the options of Home Assistant, and `component`; `room`: the cluster's name. Raises
+    the options of Home Assistant, and `component`; `cluster_name`: the cluster's name. Raises
     ConfigError."""
 
-    def __init__(self, values, room):
-        self.room = room
+    def __init__(self, values, cluster_name):
+        self.cluster_name = cluster_name
         if not isinstance(values, dict):
             raise ConfigError("gateway is a table")
         values = dict(values)

@@ -131,7 +131,7 @@ class MqttClient:
         """The message with this number is done: the broker can forget it."""
         self._say(_PUBACK, pack(">H", number))
 
-    def has_room(self):
+    def has_space(self):
         """True if the broker has got the last portion, and the next one is not full."""
         return self._is_in and not self._unanswered and self._out_size < _PORTION
 

@@ -13,11 +13,11 @@ REFUSED = ("replay", "unverified", "own", "no node", "contradiction", "late")
 # What firmware.radio.espnow.Radio.counts() returns, in this order.
 RADIO = (
     "received",  # frames taken from the receive buffer
-    "buffer full",  # frames that found no room in it
+    "buffer full",  # frames that found no space in it
     "buffer lost",  # frames in it when it was damaged, or not read yet
     "buffer resets",
     "sent",  # frames that the radio took
-    "send busy",  # frames that it had no room for
+    "send busy",  # frames that it had no space for
     "send failed",
 )
 WEAR = (

@@ -125,14 +125,14 @@ def _remove(path):
 
 
 class _Bounded(io.IOBase):
-    """Writes at most `room` bytes to `file`, and drops the rest."""
+    """Writes at most `free_bytes` bytes to `file`, and drops the rest."""
 
-    def __init__(self, file, room):
+    def __init__(self, file, free_bytes):
         self._file = file
-        self._room = room
+        self._free_bytes = free_bytes
 
     def write(self, data):
-        piece = data[: self._room]
-        self._room -= len(piece)
+        piece = data[: self._free_bytes]
+        self._free_bytes -= len(piece)
         self._file.write(piece)
         return len(data)

@@ -30,7 +30,7 @@ class Identity:
 
     def mark_joined(self):
         """Save that a journal was begun. A board does this at each start: flashing MicroPython
-        erases NVS, but not the journal. Raises OSError if there is no room."""
+        erases NVS, but not the journal. Raises OSError if there is no space."""
         if not self.numbers.set(_JOINED, 1):
             raise OSError("NVS is full: erase what an app has saved there")
 

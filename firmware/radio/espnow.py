@@ -8,7 +8,7 @@ nodes and the collector hear everything.
 - On chips with two cores, a frame can be read before it is complete. After that, each read raises
   ValueError. So only frames that are already counted are read.
 - A foreign frame over 250 bytes has the same effect. Then ESP-NOW is switched off and on. Firmware
-  with ESP-NOW v2 takes such a frame if the buffer has room for it.
+  with ESP-NOW v2 takes such a frame if the buffer has space for it.
 - `active(False)` forgets all peers. The broadcast peer must be added again.
 - A soft reset leaves Wi-Fi as it was, and power save loses frames. So both are always set.
 - If the transmit queue is full, `send` waits for 2 seconds. So there is a check before.
@@ -31,10 +31,10 @@ from raftnow.raft.message import const
 
 BROADCAST = b"\xff\xff\xff\xff\xff\xff"
 RXBUF_BYTES = const(4096)  # 15 full frames or 50 acks: enough while a sector is erased
-_QUEUE_MAX = const(24)  # frames that wait to be sent; the Wi-Fi driver has room for about 32
+_QUEUE_MAX = const(24)  # frames that wait to be sent; the Wi-Fi driver has space for about 32
 _SENDERS_MAX = const(64)  # noted by MicroPython, 74 bytes each
 _FAILURES_MAX = const(20)  # after this many failures in a row, restart ESP-NOW
-_CURES_MAX = const(3)  # after this many restarts of ESP-NOW, only a reset of the chip helps
+_RECOVERIES_MAX = const(3)  # after this many restarts of ESP-NOW, only a reset of the chip helps
 _STUCK_MS = const(1000)  # a frame is sent or given up long before
 _NO_MEM = const(-12391)
 _COUNT = const(0x3FFFFFFF)  # the bits of a count that a small integer holds
@@ -62,7 +62,7 @@ class Radio:
         self._answered = 0  # frames that the Wi-Fi driver has sent or given up
         self._answered_ms = 0  # when `_answered` last changed
         self._failures = 0  # of `send`, in a row
-        self._cures = 0  # restarts of ESP-NOW since a frame was last sent
+        self._recoveries = 0  # restarts of ESP-NOW since a frame was last sent
         # recvinto fills in mac, message, RSSI and ticks, and keeps using the same bytearray.
         self._slot = [None, self.frame, 0, 0]
         self._wlan = network.WLAN(network.STA_IF)
@@ -194,7 +194,7 @@ class Radio:
     def send(self, frame):
         """Broadcast `frame` (memoryview, at most 250 bytes). Returns True if the radio took it.
         Does not wait for room in the queue: Raft repeats what was lost."""
-        if self.is_silent or not self._has_room():
+        if self.is_silent or not self._has_space():
             self.busy += 1
             return False
         try:
@@ -203,16 +203,16 @@ class Radio:
             self.failed += 1
             self._failures += 1
             if error.args[0] == _NO_MEM:
-                # The Wi-Fi driver has tried for 2 seconds, although its queue had room.
+                # The Wi-Fi driver has tried for 2 seconds, although its queue had space.
                 self.is_silent = True
             elif self._failures >= _FAILURES_MAX:
-                self._cure()
+                self._recover()
             return False
         self._failures = 0
         self.sent += 1
         return True
 
-    def _has_room(self):
+    def _has_space(self):
         self._ahead += 1
         if self._ahead <= _QUEUE_MAX:
             return True
@@ -222,15 +222,15 @@ class Radio:
         if answered != self._answered:
             self._answered = answered
             self._answered_ms = now_ms
-            self._cures = 0
+            self._recoveries = 0
         elif time.ticks_diff(now_ms, self._answered_ms) > _STUCK_MS:
             self._answered_ms = now_ms
-            self._cure()  # frames that are never sent would fill the queue for ever
+            self._recover()  # frames that are never sent would fill the queue for ever
         return self._ahead <= _QUEUE_MAX
 
-    def _cure(self):
-        self._cures += 1
-        self.is_silent = self._cures > _CURES_MAX
+    def _recover(self):
+        self._recoveries += 1
+        self.is_silent = self._recoveries > _RECOVERIES_MAX
         self._restart()
 
     def counts(self):

@@ -1,6 +1,6 @@
 """The files of a board, and a reserve on its flash for the next app.
 
-An app may fill the flash. The app that corrects this comes by radio, and needs room, too. So
+An app may fill the flash. The app that corrects this comes by radio, and needs space, too. So
 some files reserve one block each. If the flash is full, the new app deletes one of them each
 time that it needs a block, and uses that at once, before the running app can.
 """
@@ -30,7 +30,7 @@ class Files:
         return min(block * free // 1024 + self.reserve_kb(), 0xFFFF)
 
     def keep_reserve(self):
-        """A generator that fills up the reserve: a block with each `next`, while there is room."""
+        """A generator that fills up the reserve: a block with each `next`, while there is space."""
         piece = bytes(_BLOCK_KB * 1024 // _PIECES)
         for number in range(_COUNT):
             name = _RESERVE + str(number)

@@ -23,7 +23,7 @@ class Numbers:
 
     def set(self, name, value):
         """Save number `name`; returns when that is durable. Writes only if it changes. Returns
-        False if there is no room: an app may have filled NVS, and the board must go on."""
+        False if there is no space: an app may have filled NVS, and the board must go on."""
         if self.get(name) != value:
             try:
                 self._nvs.set_i32(name, value)

@@ -323,7 +323,7 @@ class RingStore(Store):
             self._use(sector, _DIRTY)
 
     def is_crowded(self):
-        """True if the state would take much less room if it was rewritten."""
+        """True if the state would take much less space if it was rewritten."""
         most = min(_GROWS_MAX, (self.sectors - self.bad) // 4)
         return len(self._chain) - self._length_at_rewrite >= most
 

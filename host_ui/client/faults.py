@@ -5,7 +5,7 @@
     step-down 3                time-out 3 4            transfer 3
     add 3      remove 3        kill 3      start 3     heal
 
-Stories of the simulator write -> and | instead of `to` and `/`. `kill` and `start` only work on
+Scenarios of the simulator write -> and | instead of `to` and `/`. `kill` and `start` only work on
 simulated nodes. All others work on real boards, too: a node causes the fault itself
 (firmware/faults.py), and ends it when its time is over.
 """

@@ -297,16 +297,16 @@ class Link:
 
     def _leaderless(self, timeout_s):
         nodes = ", ".join(map(str, sorted(self.client.nodes)))
-        why = self.trouble() or "heard nodes %s: 'raftnow status' says what to do" % nodes
+        why = self.diagnosis() or "heard nodes %s: 'raftnow status' says what to do" % nodes
         return "no leader within %g s: %s" % (timeout_s, why)
 
-    def trouble(self):
+    def diagnosis(self):
         """Why no node is heard, and what to do; "": one is heard, or there was no time yet."""
-        if self.obstacle() or not self._is_quiet():
-            return self.obstacle()
+        if self.connection_error() or not self._is_quiet():
+            return self.connection_error()
         return "no node answers: do they have power, and are they on the collector's channel?"
 
-    def obstacle(self):
+    def connection_error(self):
         """What keeps this host from hearing a cluster that may work well, and what to do; or ""."""
         client = self.client
         silence = client.subscription.denied or self.silence()
@@ -327,7 +327,7 @@ class Link:
         """Wait until a node is heard. Raises LinkError, with what to do, if none is in
         `timeout_s`."""
         if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
-            raise LinkError(self.trouble() or "no node answers: 'raftnow status' says what to do")
+            raise LinkError(self.diagnosis() or "no node answers: 'raftnow status' says what to do")
 
     def ask(self, what, node, place, values, timeout_s):
         """Change `place`, as `change` (`what` and `values`: see Client.ask). Raises ValueError if

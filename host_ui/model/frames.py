@@ -81,7 +81,7 @@ def line(heard: HeardFrame) -> str:
 
 
 def described(message: Message) -> str:
-    """As `line`, in the ASCII of the simulator's stories: `2 -> 1  term 3  Ack 7`."""
+    """As `line`, in the ASCII of the simulator's scenarios: `2 -> 1  term 3  Ack 7`."""
     who = member_name(message.src), member_name(message.dst)
     return "%s -> %s  term %d  %s%s" % (*who, message.term, kind_of(message), _details(message))
 

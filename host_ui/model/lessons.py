@@ -1,10 +1,10 @@
-"""The lessons: recorded stories of the simulator with a question (docs/teaching.md). No Qt."""
+"""The lessons: recorded scenarios of the simulator with a question (docs/teaching.md). No Qt."""
 
 from raftnow.host_ui.model.events import NOTE, Event
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import ANSWER, QUESTION
 
-# {name of the story: title}, from easy to difficult.
+# {name of the scenario: title}, from easy to difficult.
 LESSONS = {
     "split_vote": "Two nodes ask for votes at once",
     "minority_heals": "The leader is on the smaller side",
@@ -18,10 +18,10 @@ _SLOWLY = -4  # steps of the player's speed: 20 times slower than real time
 
 
 class Lesson:
-    """The story `name`, which `player` shows. It pauses at the question until the user has answered
-    Yes or No. Then it goes on, and shows the right answer.
+    """The scenario `name`, which `player` shows. It pauses at the question until the user has
+    answered Yes or No. Then it goes on, and shows the right answer.
 
-    `number`: the place in LESSONS, from 1 on; 0: another story. `following`: the next lesson.
+    `number`: the place in LESSONS, from 1 on; 0: another scenario. `following`: the next lesson.
     """
 
     def __init__(self, name: str, player: Player):
@@ -54,7 +54,7 @@ class Lesson:
         self._player.playing = True
 
     def hold(self) -> bool:
-        """Pause if the story has reached its question; True if it just has."""
+        """Pause if the scenario has reached its question; True if it just has."""
         question = self._open_question
         if question is None or self._player.at_ms < question.at_ms:
             return False

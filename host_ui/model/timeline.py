@@ -141,10 +141,10 @@ class Live(History):
         """Take what `link` has heard since the last call. Add a note if no node is heard."""
         self.take(link.pump())
         self.tick(now_ms)
-        trouble = link.trouble()
-        if self._is_deaf != bool(trouble):
-            self._is_deaf = bool(trouble)
-            self.note(now_ms, None, trouble or self._back)
+        diagnosis = link.diagnosis()
+        if self._is_deaf != bool(diagnosis):
+            self._is_deaf = bool(diagnosis)
+            self.note(now_ms, None, diagnosis or self._back)
             self._back = "the collector is heard again" if link.silence() else "nodes are heard"
 
     def take(self, frames: Iterable[HeardFrame]) -> None:

@@ -1,13 +1,13 @@
 """Checks from the frames alone whether the cluster keeps Raft's invariants. No Qt, clock or socket.
 
-`Judge.take` takes frames, live, from a recording or from the simulator, and returns alarms. Each
-authentic frame says something that stays true for ever: for whom its sender votes in a term, or
-which entry is at an index of its log. An alarm is two frames that contradict each other. So it does
-not matter in which order frames arrive, or whether somebody sends a recorded frame again. Only the
-terms of a node are compared in the order in which it sent them, (epoch, seq).
+`TraceChecker.take` takes frames, live, from a recording or from the simulator, and returns alarms.
+Each authentic frame says something that stays true for ever: for whom its sender votes in a term,
+or which entry is at an index of its log. An alarm is two frames that contradict each other. So it
+does not matter in which order frames arrive, or whether somebody sends a recorded frame again. Only
+the terms of a node are compared in the order in which it sent them, (epoch, seq).
 
 The simulator checks the same invariants (tools/sim/checks.py), and sees the state of all nodes. The
-judge only knows the frames that were heard. Its memory is bounded.
+checker only knows the frames that were heard. Its memory is bounded.
 """
 
 from collections import deque
@@ -59,7 +59,7 @@ ALARMS_MAX = 100
 
 
 @dataclass(slots=True)
-class Judge:
+class TraceChecker:
     """The claims of nodes so far, each with the Source of its frame."""
 
     leaders: dict[int, tuple[int, Source]] = field(default_factory=dict)  # by term
@@ -314,14 +314,14 @@ class Judge:
 
 
 _CLAIMS = {
-    APPEND: Judge._append,
-    ACK: Judge._applied,
-    VOTE_REQUEST: Judge._vote_request,
-    VOTE: Judge._vote,
-    STATUS: Judge._status,
-    SNAPSHOT: Judge._snapshot,
-    CATCH_UP: Judge._lend,
-    OUTCOME: Judge._outcome,
+    APPEND: TraceChecker._append,
+    ACK: TraceChecker._applied,
+    VOTE_REQUEST: TraceChecker._vote_request,
+    VOTE: TraceChecker._vote,
+    STATUS: TraceChecker._status,
+    SNAPSHOT: TraceChecker._snapshot,
+    CATCH_UP: TraceChecker._lend,
+    OUTCOME: TraceChecker._outcome,
 }
 
 

@@ -28,14 +28,16 @@ class InvariantBanner(Banner):
 
     def refresh(self) -> None:
         """Update the alarm and the button for the shown moment."""
-        judge = self._player.model.judge
+        checker = self._player.model.checker
         text = (
-            f"✘ broken: {', '.join(judge.broken)}" if judge.broken else "✔ Safety invariants hold"
+            f"✘ broken: {', '.join(checker.broken)}"
+            if checker.broken
+            else "✔ Safety invariants hold"
         )
         self.summary.setText(text)
-        new = min(judge.alarm_count - self._seen, len(judge.alarms))
+        new = min(checker.alarm_count - self._seen, len(checker.alarms))
         # The first alarm is usually the cause of the others.
-        self._alarm = judge.alarms[-new] if new > 0 else None
+        self._alarm = checker.alarms[-new] if new > 0 else None
         self.say(self._text(self._alarm) if self._alarm else "")
 
     def _text(self, alarm: Alarm) -> str:
@@ -58,9 +60,9 @@ class InvariantBanner(Banner):
 
     def table(self) -> str:
         """An HTML table of all invariants, and whether they hold."""
-        judge, rows = self._player.model.judge, ""
+        checker, rows = self._player.model.checker, ""
         for name, invariant in PROPERTIES.items():
-            sign, text = "✘" if name in judge.broken else "✔", judge.broken.get(name, invariant)
+            sign, text = "✘" if name in checker.broken else "✔", checker.broken.get(name, invariant)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
-        heard = f"This host has checked {judge.frames} frames, and missed {judge.missed}."
+        heard = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{heard}</p>"

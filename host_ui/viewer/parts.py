@@ -9,7 +9,7 @@ from raftnow.host_ui.model.scene import RANGES, SceneNode, label_of
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.theme import look
 
-PARTS_ROOM = 34  # px, below a node
+PARTS_HEIGHT = 34  # px, below a node
 HIGH, GAP = 22, 8
 LIGHT = 14  # px, from one of several lights to the next
 LIGHTS_MAX = 12  # the others are not drawn
@@ -37,8 +37,8 @@ class Parts:
         """Start a new repaint."""
         self._places.clear()
 
-    def paint(self, painter: QPainter, seen: SceneNode, top: QPointF, room: float) -> None:
-        """Draw the parts of a node in a row below `top`, at most `room` px wide."""
+    def paint(self, painter: QPainter, seen: SceneNode, top: QPointF, space: float) -> None:
+        """Draw the parts of a node in a row below `top`, at most `space` px wide."""
         measure = QFontMetricsF(painter.font())
         labels = [label_of(part) for part in seen.parts]
         widths = [
@@ -48,7 +48,7 @@ class Parts:
         wide = max(1, sum(widths) + GAP * (len(widths) - 1))
         painter.save()
         painter.translate(top)
-        size = min(1.0, room / wide)
+        size = min(1.0, space / wide)
         painter.scale(size, size)
         left = -wide / 2
         for part, label, own in zip(seen.parts, labels, widths, strict=True):

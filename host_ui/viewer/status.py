@@ -33,9 +33,9 @@ class Status:
             failed = min(complaint_texts({b.node_id: b.complaint for b in nodes}), default="")
             self._complaint = failed[:1].upper() + failed[1:]
 
-    def trouble(self) -> str:
+    def diagnosis(self) -> str:
         """The problem, and what to do; "": there is none."""
-        client, unheard = self._link.client, self._link.trouble()
+        client, unheard = self._link.client, self._link.diagnosis()
         if unheard:
             return unheard[0].upper() + unheard[1:]
         if client.other_versions:

@@ -89,7 +89,7 @@ class Theme(SimpleNamespace):
             QDockWidget > QWidget {{ background: {self.panel}; }}
             QMainWindow::separator {{ background: {self.window}; width: 6px; height: 6px; }}
             QMainWindow::separator:hover {{ background: {self.accent}; }}
-            QFrame#alarm, QFrame#fault, QFrame#tour, QFrame#trouble {{ background: {self.panel};
+            QFrame#alarm, QFrame#fault, QFrame#tour, QFrame#error {{ background: {self.panel};
                 border: 2px solid {self.warn}; border-radius: 6px; }}
             QFrame#alarm {{ border-color: {self.bad}; }}
             QFrame#tour {{ border-color: {self.accent}; }}

@@ -54,14 +54,14 @@ class Lanes(QWidget):
     def x_of(self, ms: float) -> float:
         """The place of a moment, px."""
         first_ms, last_ms = self._window()
-        return self._left() + (ms - first_ms) * self._room() / (last_ms - first_ms)
+        return self._left() + (ms - first_ms) * self._space() / (last_ms - first_ms)
 
     def ms_at(self, x: float) -> int:
         """The moment at `x` px."""
         first_ms, last_ms = self._window()
-        return int(first_ms + (x - self._left()) * (last_ms - first_ms) / self._room())
+        return int(first_ms + (x - self._left()) * (last_ms - first_ms) / self._space())
 
-    def _room(self) -> float:
+    def _space(self) -> float:
         return max(1.0, self.width() - self._left() - theme.MARGIN)
 
     def _lane(self, place: int) -> tuple[float, float]:

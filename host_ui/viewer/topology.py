@@ -26,7 +26,7 @@ from raftnow.host_ui.model.scene import (
 )
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.moving_marks import SIGNS, MovingMarks, near, paint_sign, polygon
-from raftnow.host_ui.viewer.parts import PARTS_ROOM, Parts
+from raftnow.host_ui.viewer.parts import PARTS_HEIGHT, Parts
 from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.names import TYPE_NAMES
 
@@ -54,7 +54,7 @@ class TopologyView(QWidget):
         self._builder = SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
-        self._room = 0.0  # px, for the parts of one node
+        self._space = 0.0  # px, for the parts of one node
         self.selected = None  # the chosen node
         self.hint = HINT
         self.past: str | None = None  # if the shown moment is in the past: how long ago
@@ -106,8 +106,8 @@ class TopologyView(QWidget):
     @property
     def size_px(self) -> float:
         """From the middle of a node to its edge."""
-        room = min(self.width() / (1 + bool(self.groups)), self.height())
-        return max(17.0, min(room / (5 + 1.1 * len(self._model.nodes)), self.height() / 13))
+        space = min(self.width() / (1 + bool(self.groups)), self.height())
+        return max(17.0, min(space / (5 + 1.1 * len(self._model.nodes)), self.height() / 13))
 
     def _middle(self) -> QPointF:
         return QPointF(self.width() / 2, self.height() / 2)
@@ -119,12 +119,12 @@ class TopologyView(QWidget):
         # Room for the crown or the role, and for the title of a group.
         above = max(2.2 * size, size + 40) + (44 if self.groups else 0)
         if any(seen.parts for seen in self.scene.nodes.values()):
-            above += PARTS_ROOM
+            above += PARTS_HEIGHT
         reach = max(size, min(wide / 2 - size - 30, self.height() / 2 - above))
         most = max(map(len, groups), default=1)
         # With many nodes, a row of parts must not be wider than its node.
         apart = 2 * reach * math.sin(math.pi / max(2, most))
-        self._room = apart - theme.MARGIN if most <= 5 else 2 * size
+        self._space = apart - theme.MARGIN if most <= 5 else 2 * size
         places = {}
         for number, group in enumerate(groups):
             middle = QPointF((number + 0.5) * wide, self._middle().y())
@@ -270,7 +270,7 @@ class TopologyView(QWidget):
             high = self._text(painter, seen.word, below, 0, colour, True, bold=leads)
             below += QPointF(0, high)
         painter.setFont(self._font(-1))
-        self._parts.paint(painter, seen, below, self._room)
+        self._parts.paint(painter, seen, below, self._space)
 
     def _paint_timer(self, painter, point, reach) -> None:
         """Draw an arc for the time without a leader. When it is orange, the node may ask for

@@ -39,21 +39,21 @@ class Tour:
         self._write = write
         self._faults = faults
         self._dead = None  # the leader that the user has to kill
-        self._story = self._tell()
+        self._steps = self._generate_steps()
         self.next()
 
     def next(self) -> None:
         """Go to the next step, also if this one is not done."""
         self.moral = ""
         self.is_done = False
-        self.step = next((new for new in self._story if isinstance(new, Step)), None)
+        self.step = next((new for new in self._steps if isinstance(new, Step)), None)
 
     def tick(self, now_ms: float) -> bool:
         """Check whether the step is done. True if there is a new text."""
         self.now_ms = now_ms
         if self.step is None or self.moral or not self.step.seen():
             return False
-        new = next(self._story)
+        new = next(self._steps)
         if isinstance(new, Step):
             self.step = new
         else:
@@ -70,7 +70,7 @@ class Tour:
         self.is_done = True
         self.step.do()
 
-    def _tell(self) -> Iterator[Step | str]:
+    def _generate_steps(self) -> Iterator[Step | str]:
         """Yield each step and its moral. A text is made when its step begins."""
         for self.number, (self.title, step) in enumerate(STEPS.items(), 1):
             if self.number > 1 and not self._is_led():
@@ -161,7 +161,7 @@ class Tour:
 
     def _the_cluster_is_split(self):
         leader, term, nodes = self.model.leader(), self.model.term, self.model.node_ids()
-        assert leader is not None  # see _tell
+        assert leader is not None  # see _generate_steps
         others = [node for node in nodes if node != leader]
         # The leader gets so few nodes that the others are a majority. The first ids are voters.
         rest = len(others) - max(0, len(others) // 2 - 1)

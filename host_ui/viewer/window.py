@@ -90,7 +90,7 @@ class Window(QMainWindow):
     `look`: None: light or dark as the system. `recordings`: the folder for recordings of alarms.
     `preferences`: what a person chose before. `simulated`: a
     host_ui.client.simulated.SimulationControl. `greets`: a first-time user gets the tour.
-    `perform(name)` plays a story and returns its History; None: there are no lessons. `load`
+    `perform(name)` plays a scenario and returns its History; None: there are no lessons. `load`
     compiles an app that is dropped on the window (app_drop.AppDrop). `lesson`: the name
     of the one in `replay`.
     """
@@ -142,8 +142,8 @@ class Window(QMainWindow):
         self._connect()
         theme.apply(look or theme.chosen(self.preferences.get("theme", "")))
         self._scale(self.preferences.get("letters", 100))
-        room = not_null(self.screen()).availableSize() - QSize(*FRAME)
-        self.resize(room.boundedTo(QSize(*SIZE)))
+        space = not_null(self.screen()).availableSize() - QSize(*FRAME)
+        self.resize(space.boundedTo(QSize(*SIZE)))
         self.docks.restore()
         if replay is not None:
             self.topology.hint = ""
@@ -181,7 +181,7 @@ class Window(QMainWindow):
         self.topology = TopologyView(model)
         self.faults = Faults(self, self._simulated)
         self.invariants = InvariantBanner(self.player, self._hold_at, self._explain)
-        self.trouble = Banner("trouble")
+        self.error_banner = Banner("error")
         self.database = Table("databases of the nodes")
         self.nodes = Table("what is known of the nodes")
         self.logs = Table("logs of the nodes", QHeaderView.ResizeMode.ResizeToContents)
@@ -282,7 +282,7 @@ class Window(QMainWindow):
         above.setContentsMargins(0, 0, 0, 0)
         above.setSpacing(0)
         above.addLayout(head)
-        for one in (self.invariants, self.trouble, self.faults, self.guide):
+        for one in (self.invariants, self.error_banner, self.faults, self.guide):
             above.addWidget(one)
         self.setMenuWidget(top)
         self.setCentralWidget(self.topology)
@@ -399,7 +399,7 @@ class Window(QMainWindow):
         self.news.setText(theme.plain(self._line(event) if event else "Nothing has happened yet."))
         self.news.setToolTip(self.news.text())
         if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
-            self.trouble.say(escape(self._status.trouble()))
+            self.error_banner.say(escape(self._status.diagnosis()))
         if self.form is not None:
             self.form.setEnabled(player.live)
             self.form.refresh()

@@ -39,7 +39,7 @@ function begin(kind) {
     loaded: (bytes) => set($("loaded"), { value: bytes }),
     gone: (why) => {
       $("loaded").hidden = true;
-      if (viewState) trouble(why);
+      if (viewState) showError(why);
       else set($("size"), { textContent: why });
       document.body.classList.add("gone");
     },
@@ -63,7 +63,7 @@ function show(now) {
   viewState = now;
   document.body.classList.remove("gone");
   set($("title"), { textContent: now.title });
-  trouble(now.trouble);
+  showError(now.error);
   document.body.classList.toggle("past", !now.time.live && !now.lesson);
   if (location.hash === "#wall") wall.show(now.places);
   else ring.show(now, chosen);
@@ -80,8 +80,8 @@ function show(now) {
   log($("printed"), (now.printed ?? []).map((line) => `${line}\n`), LINES_MAX);
 }
 
-function trouble(why) {
-  set($("trouble"), { textContent: why, hidden: !why });
+function showError(why) {
+  set($("error"), { textContent: why, hidden: !why });
 }
 
 function event(ms, kind, text) {
@@ -209,7 +209,7 @@ async function teach({ examples, lessons }) {
     $("share").textContent = "Copied";
     setTimeout(() => ($("share").textContent = "Copy a link to it"), 2000);
   };
-  $("stories").append(
+  $("lesson-list").append(
     ...Object.entries(lessons).map(([name, textContent]) =>
       make("li", {}, make("button", { textContent, onclick: () => order("lesson", name) })),
     ),

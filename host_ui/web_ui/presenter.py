@@ -56,10 +56,10 @@ class Presenter:
         events = model.events_after(self._events)[-EVENTS_MAX:]
         marks = list(model.marks)[max(0, len(model.marks) - (model.mark_count - self._marks)) :]
         self._events, self._marks = model.event_count, model.mark_count
-        trouble = self._link.trouble() if player.live else ""
+        diagnosis = self._link.diagnosis() if player.live else ""
         return {
-            "title": self._title(scene, trouble),
-            "trouble": trouble,
+            "title": self._title(scene, diagnosis),
+            "error": diagnosis,
             "nodes": [self._node(seen, model, now_ms) for _, seen in sorted(scene.nodes.items())],
             "groups": scene.groups,
             "places": self._places(model),
@@ -71,10 +71,10 @@ class Presenter:
             "notices": self._news(),
         }
 
-    def _title(self, scene, trouble):
+    def _title(self, scene, diagnosis):
         heard = sum(seen.shape != GONE for seen in scene.nodes.values())
         if not heard:
-            return "No node is heard" if scene.nodes or trouble else "Looking for the nodes…"
+            return "No node is heard" if scene.nodes or diagnosis else "Looking for the nodes…"
         if scene.leader is None:
             return "No node leads"
         return "Node %d leads" % scene.leader

@@ -6,7 +6,7 @@
 
 const SILENT_MS = 2500;
 const AGAIN_MS = 1000;
-const STUCK_S = 20; // on a slow phone, the story of a lesson takes long, too
+const STUCK_S = 20; // on a slow phone, the scenario of a lesson takes long, too
 
 /** The nodes live in this browser. */
 export class Demo {

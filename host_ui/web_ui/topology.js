@@ -2,7 +2,7 @@
 // two stands in two halves, with a wall between them.
 
 const FLIGHT_MS = 450; // a frame is on the air for about a millisecond
-const WORD_PX = 56; // smaller nodes have no room for a word: their shape says it
+const WORD_PX = 56; // smaller nodes have no space for a word: their shape says it
 const SVG = "http://www.w3.org/2000/svg";
 // From -1 to 1. Each says all without its colour.
 const SHAPES = {
@@ -172,7 +172,7 @@ class NodeView {
     this.button = make("button", { className: "node" }, svg, this.crown, number, this.word);
     this.button.onclick = () => choose(id);
     this.row = make("div", { className: "parts" });
-    this.knobs = make("div", { className: "knobs" }); // there is no room for them beside the node
+    this.knobs = make("div", { className: "knobs" }); // there is no space for them beside the node
     this.parts = new Map();
     this.root = make("div", { className: "place" }, this.button, this.row);
   }

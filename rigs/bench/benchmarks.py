@@ -11,7 +11,7 @@ from rigs.bench.cluster import BenchCluster
 NODES = (3, 5, 7, 10, 15)
 LOSSES = (0.0, 0.05, 0.1, 0.2)
 _FAILOVERS = ((0.0, SPINS), (0.05, SPINS), (0.05, SLEEPS), (0.2, SPINS))  # loss, loop
-_JUDGED = 5  # the results with this number of nodes are compared with our goals
+_GOAL_SIZE = 5  # the results with this number of nodes are compared with our goals
 _IDLE_MS = 20_000
 
 
@@ -41,8 +41,8 @@ def airtime(writes=100, nodes=NODES, losses=LOSSES):
                     "idle_share": round(idle, 4),
                 }
             )
-    judged = [row for row in rows if row["nodes"] == _JUDGED and not row["loss"]]
-    top = {"ratio_floor": judged[0]["ratio_floor"]} if judged else {}
+    goal_rows = [row for row in rows if row["nodes"] == _GOAL_SIZE and not row["loss"]]
+    top = {"ratio_floor": goal_rows[0]["ratio_floor"]} if goal_rows else {}
     return {**top, "rows": rows}
 
 
@@ -71,8 +71,8 @@ def latency(writes=200, nodes=NODES):
             row["yardstick"] = round(yardstick_ms, 3)
             row["ratio"] = round(row["leader_median"] / yardstick_ms, 3)
             rows.append(row)
-    judged = [row for row in rows if (row["nodes"], row["loop"]) == (_JUDGED, SPINS)]
-    return {**({"ratio": judged[0]["ratio"]} if judged else {}), "rows": rows}
+    goal_rows = [row for row in rows if (row["nodes"], row["loop"]) == (_GOAL_SIZE, SPINS)]
+    return {**({"ratio": goal_rows[0]["ratio"]} if goal_rows else {}), "rows": rows}
 
 
 def _yardstick_us(cluster, nodes):
@@ -155,9 +155,9 @@ def failover(deaths=1000, nodes=5, cases=_FAILOVERS):
         for what, times_ms in (("leader", leads), ("write", writes)):
             row |= spread(what, times_ms)
         rows.append(row)
-    judged = [row for row in rows if (row["loss"], row["loop"]) == (0.05, SPINS)]
-    top = {"median_ms": judged[0]["leader_median"], "p99_ms": judged[0]["leader_p99"]}
-    return {**(top if judged else {}), "rows": rows}
+    goal_rows = [row for row in rows if (row["loss"], row["loop"]) == (0.05, SPINS)]
+    top = {"median_ms": goal_rows[0]["leader_median"], "p99_ms": goal_rows[0]["leader_p99"]}
+    return {**(top if goal_rows else {}), "rows": rows}
 
 
 def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
@@ -262,7 +262,7 @@ def _idle_share(cluster, ms):
     return cluster.cost_us(lambda: cluster.world.run(ms), 1000 * ms)
 
 
-def rooms(writes=200, starts=40):
+def site(writes=200, starts=40):
     """Milliseconds until nodes that start together have a leader: the slowest of many starts, half
     of them with 10 % loss. And milliseconds until a write is answered, at the leader and at other
     nodes. `ratio`: how much slower a write is if 15 learners listen to five voters."""

@@ -21,13 +21,13 @@ GOALS = (
     ("jam", {}, "leader_most_ms", "most", 600),
     ("layouts", {}, "changes_an_hour", "most", 1),
     ("layouts", {"layout": "60 % loss on every link"}, "changes_an_hour", "most", 6),
-    ("rooms", {}, "ratio", "most", 1.1),
-    ("rooms", {"voters": 7}, "first_leader", "most", 500),
-    ("rooms", {"voters": 7}, "leader_median", "most", 20),
+    ("site", {}, "ratio", "most", 1.1),
+    ("site", {"voters": 7}, "first_leader", "most", 500),
+    ("site", {"voters": 7}, "leader_median", "most", 20),
 )
 
 
-def judged(folder):
+def check_goals(folder):
     """[{goal, limit, measured, reached}] for all goals with results in `folder`."""
     lines = []
     for name, keys, figure, kind, limit in GOALS:

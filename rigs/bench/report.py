@@ -7,7 +7,7 @@ from rich.console import Console
 from rich.table import Table
 
 from rigs.bench import benchmarks, layouts
-from rigs.bench.goals import judged
+from rigs.bench.goals import check_goals
 from rigs.docs import tables
 
 BENCHMARKS = {
@@ -19,7 +19,7 @@ BENCHMARKS = {
     "jam": benchmarks.jam,
     "catch_up": benchmarks.catch_up,
     "layouts": layouts.layouts,
-    "rooms": benchmarks.rooms,
+    "site": benchmarks.site,
 }
 FOLDER = pathlib.Path("build/bench")
 
@@ -29,9 +29,9 @@ def write_document(folder=FOLDER, document=tables.BENCHMARKS):
     benchmarks alone, the table would lose the others."""
     parts = {}
     if all((folder / (name + ".json")).exists() for name in BENCHMARKS):
-        parts["goals"] = judged(folder)
-    if (folder / "rooms.json").exists():
-        parts["rooms"] = json.loads((folder / "rooms.json").read_text())["rows"]
+        parts["goals"] = check_goals(folder)
+    if (folder / "site.json").exists():
+        parts["site"] = json.loads((folder / "site.json").read_text())["rows"]
     made = {
         name: tables.markdown(lines[0], [line.values() for line in lines])
         for name, lines in parts.items()
@@ -56,7 +56,7 @@ def bench(names=(), folder=FOLDER, console=None):
         console.print("[bold]%s[/]: %s" % (name, " ".join(BENCHMARKS[name].__doc__.split())))
         console.print(_table(numbers["rows"]))
         result[name] = {key: value for key, value in numbers.items() if key != "rows"}
-    lines = judged(folder)
+    lines = check_goals(folder)
     if lines:
         console.print("[bold]goals[/], and the last results:")
         console.print(_table(lines))

@@ -64,8 +64,8 @@ def first_boards_tables():
 
 def teaching_tables():
     """{name: Markdown} of every generated part of docs/teaching.md."""
-    stories = [Scenario(found(name)) for name in LESSONS]
-    rows = [(story.question, "**%s.** %s" % (story.answer, story.moral)) for story in stories]
+    lessons = [Scenario(found(name)) for name in LESSONS]
+    rows = [(lesson.question, "**%s.** %s" % (lesson.answer, lesson.moral)) for lesson in lessons]
     return {"lessons": markdown(("question", "what happens, and why"), rows)}
 
 

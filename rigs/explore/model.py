@@ -78,7 +78,7 @@ class Model:
         self.cores = {me: Raft(me, 1, first, Database(), settings, lambda n: 0) for me in NODES}
         for core in self.cores.values():
             core.start(-_LONG)
-        self._judge = _Judge(self.cores)
+        self._checker = _StepChecker(self.cores)
         self._message = Message()
         self._seq = 1  # of the AppendEntries that an ack answers
         self._brought_up = set()  # hashes of (leader, follower) that check_progress() has tried
@@ -270,10 +270,10 @@ class Model:
     def _state(self, nodes, me, packed, frames, sent, spent, past, before):
         nodes = nodes[: me - 1] + ((packed, self._durable),) + nodes[me:]
         new = [frame for frame in sent if frame not in frames]
-        room = max(0, FRAMES_MAX - len(new))
-        frames = tuple(sorted(frames[max(0, len(frames) - room) :] + new))[:FRAMES_MAX]
+        space = max(0, FRAMES_MAX - len(new))
+        frames = tuple(sorted(frames[max(0, len(frames) - space) :] + new))[:FRAMES_MAX]
         if packed != before:
-            past = self._judge.step(nodes, me, before, *past)
+            past = self._checker.step(nodes, me, before, *past)
         return nodes, frames, spent, *past
 
 
@@ -340,7 +340,7 @@ def dump(state):
 load = marshal.loads
 
 
-class _Judge(SafetyChecks):
+class _StepChecker(SafetyChecks):
     """Checks one step of one core. The state contains the history before it."""
 
     def __init__(self, cores):
@@ -362,7 +362,7 @@ class _Judge(SafetyChecks):
         seen = Seen()
         if before is not None:
             seen = Seen(before[0], before[2], before[4], before[6])
-        self.judge(me, self._cores[me], seen, nodes[me - 1][1][0])
+        self.check_step(me, self._cores[me], seen, nodes[me - 1][1][0])
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))
         if len(self.committed) > len(committed):

@@ -20,8 +20,8 @@ with contextlib.suppress(OSError, ValueError):  # not every system has this limi
 signal.setitimer(signal.ITIMER_PROF, float(sys.argv[1]))
 sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
 
-from rigs.mutants.killers import judged  # noqa: E402  imports the mutated modules
+from rigs.mutants.killers import run_killer  # noqa: E402  imports the mutated modules
 
 for killer in sys.argv[2:]:
-    noticed, seen = judged(killer)
+    noticed, seen = run_killer(killer)
     print(json.dumps({"killer": killer, "noticed": noticed, "seen": seen}), flush=True)

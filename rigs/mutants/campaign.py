@@ -93,6 +93,6 @@ def _tried(work):
     if len(answers) < len(killers) and not trial.hangs:
         last = (errors.strip().splitlines() or ["it said nothing"])[-1]
         name = mutant.name if mutant else "the real core"
-        raise CatalogueError("the judge of '%s' failed: %s" % (name, last))
+        raise CatalogueError("the checker of '%s' failed: %s" % (name, last))
     trial.noticed = {a["killer"]: a["seen"] for a in answers if a["noticed"]}
     return trial

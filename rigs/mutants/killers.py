@@ -41,7 +41,7 @@ def _broken_by(seed):
     return None if result["ok"] else result["violation"]["property"]
 
 
-def judged(killer):
+def run_killer(killer):
     """(noticed, what it saw)"""
     kind, colon, name = killer.partition(":")
     try_it = {"portable": portable, "seeds": seeds}[kind] if colon else scenario

@@ -146,7 +146,7 @@ class OfficialInterpreter:
     def _stand_in(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
-            distance = number << 12  # In the ROM's table, there is room for a jump.
+            distance = number << 12  # In the ROM's table, there is space for a jump.
             self._write(at, struct.pack("<I", distance | _JUMP))
             self._write(at + distance, bytes.fromhex(code))
         for at, (form, function) in ARITHMETIC.items():

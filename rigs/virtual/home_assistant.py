@@ -19,7 +19,7 @@ from rigs.virtual.mqtt import BOARDS, Broker, cut_power, until
 PORT = 18123
 URL = "http://127.0.0.1:%d/" % PORT
 USER = "raftnow"  # and the password
-ROOM = "kitchen"
+CLUSTER = "kitchen"
 SWITCH = "switch.kitchen_lamp"
 START_S = 300  # at its first start, it installs packages
 _CONFIG = """
@@ -114,7 +114,7 @@ def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
     assistant = None
     try:
         gateway = broker.settings(lamp={"component": "switch"})
-        with VirtualCluster(ROOM, BOARDS, gateway=gateway) as demo:
+        with VirtualCluster(CLUSTER, BOARDS, gateway=gateway) as demo:
             say("Home Assistant starts; the first time, that takes some minutes")
             assistant = HomeAssistant(hass, broker)
             until(lambda: assistant.state(SWITCH) == "off")
@@ -137,6 +137,6 @@ def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
         broker.kill()
     return {
         "ok": SWITCH in entities,
-        "entities": sorted(one for one in entities if ".%s_" % ROOM in one),
+        "entities": sorted(one for one in entities if ".%s_" % CLUSTER in one),
         "took_s": [round(one, 2) for one in took],
     }

@@ -80,19 +80,19 @@ class Broker:
 
 
 class Person(MqttClient):
-    """Somebody else at the broker, as Home Assistant is; `room`: the cluster's name.
+    """Somebody else at the broker, as Home Assistant is; `cluster_name`: the cluster's name.
 
-    `told`: {topic: all that came there}, without "raftnow/ROOM/"."""
+    `told`: {topic: all that came there}, without "raftnow/CLUSTER/"."""
 
-    def __init__(self, broker: Broker, room: str, told: dict | None = None):
+    def __init__(self, broker: Broker, cluster_name: str, told: dict | None = None):
         stream = Stream("127.0.0.1", broker.port)
         until(stream.is_open)
         will = "somebody", "has gone"
         super().__init__(stream, "somebody", ("", ""), will, 1, self._now_ms())
-        self._base = "raftnow/%s/" % room
+        self._base = "raftnow/%s/" % cluster_name
         self._number = 0
         self.told = {} if told is None else told
-        self.until(self.has_room)
+        self.until(self.has_space)
         self.subscribe({self._base + "#": SEE, "homeassistant/#": SEE})
 
     @staticmethod
@@ -226,7 +226,7 @@ def run_power_cuts(deaths: int, say: Callable[[str], None] = print) -> dict:
             link.run(lambda: log.values(PLACE)[-1:] == [pressed], WAIT_S)
     finally:
         broker.kill()
-    return _judged(log.values(PLACE), pressed, took, elections, person.told["online"])
+    return _verdict(log.values(PLACE), pressed, took, elections, person.told["online"])
 
 
 class _Presser:
@@ -275,7 +275,7 @@ class _Presser:
         result = "%s to %d: %s" % (PLACE, number, OUTCOME_TEXTS[COMMITTED])
         return result in self._told["result"]
 
-    def judged(self):
+    def verdict(self):
         """The broker may only forget what it could give to nobody until it said "offline"."""
         missing = {one for one in range(1, self.pressed + 1) if not self._is_made(one)}
         return {
@@ -323,19 +323,19 @@ def run_outages(minutes: float, seed: int = 1, say: Callable[[str], None] = prin
             presser.wait_made()
     finally:
         broker.kill()
-    judged = presser.judged()
+    verdict = presser.verdict()
     return {
-        "ok": log.term == first and not judged["lost"],
+        "ok": log.term == first and not verdict["lost"],
         "seed": seed,
         "outages": len(took),
         "elections_caused": log.term - first,
         "median_s": round(statistics.median(took), 1),
         "most_s": round(max(took), 1),
         "connection": {str(one): servers.count(one) for one in sorted(set(servers))},
-    } | judged
+    } | verdict
 
 
-def _judged(made, pressed, took, elections, online):
+def _verdict(made, pressed, took, elections, online):
     firsts = list(dict.fromkeys(made))
     all_took = took["alone"] + took["with the leader"]
     lost = pressed - len(firsts)

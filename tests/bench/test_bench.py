@@ -14,7 +14,7 @@ from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.timing import SPINS
 from rigs.bench import benchmarks, layouts, report
 from rigs.bench.cluster import BenchCluster
-from rigs.bench.goals import judged
+from rigs.bench.goals import check_goals
 from tests.portable.testbed import Testbed
 
 
@@ -60,7 +60,7 @@ def test_failover_takes_an_election_timeout():
 @pytest.mark.slow
 def test_twenty_nodes_in_a_room():
     """Once, votes kept all processors busy for seconds, and learners delayed the writes."""
-    result = benchmarks.rooms(20, 3)
+    result = benchmarks.site(20, 3)
     many = result["rows"][-1]
     assert 150 < many["first_leader"] < 500
     assert BenchCluster(20, 0.1, 82).first_leader_ms < 500  # at first, three ask at the same time
@@ -191,6 +191,6 @@ def test_results_are_compared_with_the_goals(tmp_path):
     ]
     numbers = {"ratio_floor": 1.1, "rows": rows_of}
     (tmp_path / "airtime.json").write_text(json.dumps(numbers))
-    reached = [line["reached"] for line in judged(tmp_path)]
+    reached = [line["reached"] for line in check_goals(tmp_path)]
     assert reached == ["yes", "yes", "NO", "yes"]
-    assert judged(tmp_path / "nothing") == []
+    assert check_goals(tmp_path / "nothing") == []

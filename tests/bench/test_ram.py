@@ -21,7 +21,7 @@ def test_a_node_does_the_same_in_the_simulator_and_in_the_official_micropython(s
     assert replayed.modules["raft.core"] > 1000 and "firmware.cluster" in replayed.modules
 
 
-def test_the_connection_to_a_broker_leaves_room_for_apps():
+def test_the_connection_to_a_broker_leaves_space_for_apps():
     taken = measure.gateway_memory()
     assert 1000 < taken["gateway_bytes"] < taken["active_gateway_bytes"]
     assert all(size <= measure.LIMITS[name] for name, size in taken.items())

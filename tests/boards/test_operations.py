@@ -35,7 +35,7 @@ VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
 
 
 def test_a_full_database_is_turned_into_another():
-    """There is no room for both, so old values must be deleted first."""
+    """There is no space for both, so old values must be deleted first."""
     machine = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, Database(60))
     for text, command in backup.changes(dict(machine.values), VALUES):
         assert machine.apply(command) == COMMITTED, text

@@ -34,7 +34,7 @@ def test_a_pause_keeps_its_time_in_either_unit():
     assert parse("pause 3 for 2 s") == parse("pause 3 2000 ms")
 
 
-def test_stories_write_faults_with_other_signs():
+def test_scenarios_write_faults_with_other_signs():
     assert parse("cut 1 to 3") == parse("cut 1->3")
     assert parse("partition 1 2 / 3 4") == parse("partition 1 2|3 4")
 

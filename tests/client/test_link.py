@@ -155,17 +155,17 @@ def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypat
         for _ in range(2):
             cluster.sleep(1.3)
             link.pump()
-            assert link.trouble() == ""
+            assert link.diagnosis() == ""
             link.wait_leader(5)
         cluster.network.is_down = True
-        assert link.run(lambda: "nothing heard" in link.trouble(), 3)
+        assert link.run(lambda: "nothing heard" in link.diagnosis(), 3)
 
 
-def test_at_the_start_there_is_no_trouble_until_nodes_had_time(cluster):
+def test_at_the_start_there_is_no_diagnosis_until_nodes_had_time(cluster):
     with cluster.link() as link:
-        troubles = set()
-        link.run(lambda: troubles.add(link.trouble()) or link.leader() is not None, 5)
-        assert troubles == {""}
+        diagnoses = set()
+        link.run(lambda: diagnoses.add(link.diagnosis()) or link.leader() is not None, 5)
+        assert diagnoses == {""}
 
 
 def test_an_unknown_host():

@@ -1,4 +1,4 @@
-"""The judge finds the bugs of nodes, without a window."""
+"""The checker finds the bugs of nodes, without a window."""
 
 import time
 
@@ -22,10 +22,10 @@ def test_a_bug_in_one_node_is_noticed_live_and_in_the_recording(name, tmp_path):
             while not watching.live.model.alarms and time.monotonic() < end:
                 watching.pump()
                 time.sleep(PUMP_S)
-            alarms = watching.live.model.judge.alarms
+            alarms = watching.live.model.checker.alarms
             happened = [event.text for event in watching.live.model.events]
     assert alarms, "\n".join(happened[-60:])
     assert alarms[0].property == bugs.BUGS[name].property
-    assert load_history(record).model.judge.alarms == alarms
-    result = CliRunner().invoke(app, ["judge", record])
+    assert load_history(record).model.checker.alarms == alarms
+    result = CliRunner().invoke(app, ["check", record])
     assert result.exit_code == 1 and "✘ " + bugs.BUGS[name].property in result.stdout

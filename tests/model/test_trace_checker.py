@@ -1,4 +1,4 @@
-"""The judge: for each invariant, frames that break it, and frames that nearly do."""
+"""The checker: for each invariant, frames that break it, and frames that nearly do."""
 
 import pytest
 from typer.testing import CliRunner
@@ -7,7 +7,7 @@ from raftnow.host_ui.client.client import HeardFrame, in_clear
 from raftnow.host_ui.model import trace_checker
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.timeline import Live
-from raftnow.host_ui.model.trace_checker import Judge
+from raftnow.host_ui.model.trace_checker import TraceChecker
 from raftnow.raft.auth import KeyRing, cluster_hash
 from raftnow.raft.database import set_command
 from raftnow.raft.message import (
@@ -38,7 +38,7 @@ from tests.random_recording import CLUSTER, KEY
 CLIENT_ID = FIRST_CLIENT_ID
 
 
-class Story:
+class FrameSequence:
     """Frames as a collector would hear them: `frames` are (src, type, term, fields)."""
 
     def __init__(self, frames=()):
@@ -90,7 +90,7 @@ SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")
 
 # (invariant, frames of which the last one breaks it, frames that nearly do)
-STORIES = {
+CASES = {
     "two leaders": (
         trace_checker.ELECTION,
         [appends(1, 3), appends(2, 3)],
@@ -206,30 +206,30 @@ STORIES = {
 
 
 def taken(heard):
-    """(the Judge that took the frames of `story`, the alarms of each frame)."""
-    judging = Judge()
-    return judging, [list(judging.take(one)) for one in heard]
+    """(the checker that took the frames of `case`, the alarms of each frame)."""
+    checker = TraceChecker()
+    return checker, [list(checker.take(one)) for one in heard]
 
 
-@pytest.mark.parametrize("story", STORIES)
-def test_a_broken_invariant_is_an_alarm_at_once(story):
-    name, breaking, _ = STORIES[story]
-    judging, alarms = taken(Story(breaking).heard)
+@pytest.mark.parametrize("case", CASES)
+def test_a_broken_invariant_is_an_alarm_at_once(case):
+    name, breaking, _ = CASES[case]
+    checker, alarms = taken(FrameSequence(breaking).heard)
     assert not any(alarms[:-1]) and [alarm.property for alarm in alarms[-1]] == [name]
     alarm = alarms[-1][0]
     assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
     assert alarm.at_ms == 1000 + 10 * len(breaking) > alarm.one.source.at_ms
-    assert judging.broken == {name: alarm.text}
+    assert checker.broken == {name: alarm.text}
 
 
-@pytest.mark.parametrize("story", STORIES)
-def test_frames_that_nearly_break_an_invariant_are_no_alarm(story):
-    _, alarms = taken(Story(STORIES[story][2]).heard)
+@pytest.mark.parametrize("case", CASES)
+def test_frames_that_nearly_break_an_invariant_are_no_alarm(case):
+    _, alarms = taken(FrameSequence(CASES[case][2]).heard)
     assert not any(alarms)
 
 
-def test_there_is_a_story_for_each_invariant():
-    assert {name for name, _, _ in STORIES.values()} == set(PROPERTIES)
+def test_there_is_a_case_for_each_invariant():
+    assert {name for name, _, _ in CASES.values()} == set(PROPERTIES)
 
 
 def test_the_simulator_has_the_same_names():
@@ -239,14 +239,14 @@ def test_the_simulator_has_the_same_names():
 
 
 def test_an_alarm_is_raised_once():
-    story = [appends(1, 3), appends(2, 3)]
-    _, alarms = taken(Story(story * 3).heard)
+    case = [appends(1, 3), appends(2, 3)]
+    _, alarms = taken(FrameSequence(case * 3).heard)
     assert sum(map(len, alarms)) == 1
 
 
 def test_recorded_frames_that_are_sent_again_change_nothing():
-    story = Story([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
-    _, alarms = taken(story.heard * 2)
+    case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
+    _, alarms = taken(case.heard * 2)
     assert not any(alarms)
 
 
@@ -257,26 +257,26 @@ def test_faults_alone_cause_no_alarm(seed, until_ms):
     world, _ = campaign.prepare(seed)
     config = next(iter(world.nodes.values())).config
     codec = Codec(cluster_hash(config.cluster), KeyRing(config.key), 0, 0)
-    judging = Judge()
+    checker = TraceChecker()
 
     def hear(frame):
-        judging.take(HeardFrame.by(codec, world.now_us // 1000, frame))
+        checker.take(HeardFrame.by(codec, world.now_us // 1000, frame))
 
     world.on_frame = hear
     world.run_until(until_ms)
-    assert judging.frames > 100 and not judging.alarms
+    assert checker.frames > 100 and not checker.alarms
 
 
-@pytest.mark.parametrize("story", ("two leaders", "an old read"))
-def test_a_recording_is_judged_when_it_is_opened(story, tmp_path):
+@pytest.mark.parametrize("case", ("two leaders", "an old read"))
+def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
     """Exit code 1 and both sides of the contradiction, or exit code 0."""
-    name, breaking, near = STORIES[story]
+    name, breaking, near = CASES[case]
     for frames, code in ((breaking, 1), (near, 0)):
         path = tmp_path / ("%d.raftlog" % code)
         live = Live(CLUSTER, 1000)
-        live.take(Story(frames).heard)
+        live.take(FrameSequence(frames).heard)
         live.record(path).close()
-        result = CliRunner().invoke(app, ["judge", str(path)])
+        result = CliRunner().invoke(app, ["check", str(path)])
         assert result.exit_code == code, result.output
         assert ("✘ %s: node " % name in result.stdout) == ("✔ %s " % name not in result.stdout)
 
@@ -284,8 +284,8 @@ def test_a_recording_is_judged_when_it_is_opened(story, tmp_path):
 def test_entries_that_contradict_each_other_are_shown_as_text():
     """The text has the names of places. The bytes show the rest."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
-    story = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
-    judging = Judge()
-    alarms = [alarm for heard in Story(story).heard for alarm in judging.take(heard)]
+    case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
+    checker = TraceChecker()
+    alarms = [alarm for heard in FrameSequence(case).heard for alarm in checker.take(heard)]
     alarm = next(alarm for alarm in alarms if alarm.property == trace_checker.MATCHING)
     assert 'set "lamp" to "on" (' in alarm.one.text and 'to "off" (' in alarm.other.text

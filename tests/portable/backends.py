@@ -14,7 +14,7 @@ class Ring:
     name = "ring"
 
     def __init__(self):
-        # All tests share one image: MicroPython's heap seldom has room for another one.
+        # All tests share one image: MicroPython's heap seldom has space for another one.
         self.flash = MemoryFlash(8, Rng(1), _ring)
         for at in range(0, len(_ring), SECTOR):
             _ring[at : at + SECTOR] = ERASED

@@ -120,7 +120,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
             file.seek(250)
             file.write(b"b")
         assert not app_files.is_whole(FILES, number) and os.listdir() == [], (
-            "the file would only take room"
+            "the file would only take space"
         )
         for size in (0, 1, 2, 5):
             with open("program.%d" % number, "wb") as file:
@@ -141,7 +141,7 @@ def test_a_wrong_piece_is_ignored():
 
 
 def test_an_app_that_does_not_fit_leaves_nothing():
-    """With more or less room on the flash, but never enough."""
+    """With more or less space on the flash, but never enough."""
     image = image_of(b"a", 40 * FREE_IN_PIECE)
     for free in range(0, 4 * _BLOCK, _BLOCK):
         with Elsewhere("apps") as place:
@@ -168,14 +168,14 @@ def test_an_app_can_arrive_while_another_one_fills_the_flash():
         for stops_after in (30, 50):
             download = app_files.Download(FILES, number_of(image), len(image))
             for offset in range(0, stops_after * FREE_IN_PIECE, FREE_IN_PIECE):
-                take_all_room(place)
+                use_all_space(place)
                 download.take(offset, image[offset : offset + FREE_IN_PIECE])
             if stops_after < 50:
                 download.close()
                 assert FILES.reserve_kb() == kept_kb
         assert True in download.check()
         assert not place.disk or 0 < FILES.reserve_kb() < kept_kb
-        take_all_room(place)
+        use_all_space(place)
         app_files.remove(FILES, number_of(image))
         for _ in FILES.keep_reserve():
             pass
@@ -189,7 +189,7 @@ def test_an_empty_block_of_the_reserve_is_filled_again():
         assert len(list(FILES.keep_reserve())) == 1 and not list(FILES.keep_reserve())
 
 
-def take_all_room(place):
+def use_all_space(place):
     """Fill the flash, as an app with a growing log does."""
     try:
         while place.disk:

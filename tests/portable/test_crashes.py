@@ -135,7 +135,7 @@ def test_on_a_full_flash_older_entries_are_deleted():
             full[0] = 3
             try:
                 crashes.write("newer")
-                raise AssertionError("there was no room")
+                raise AssertionError("there was no space")
             except OSError:
                 pass
         finally:

@@ -117,9 +117,9 @@ def test_the_longest_command_fits_into_every_frame():
     assert len(set_command(name, text)) <= len(cas_command(name, 1, text)) <= COMMAND_MAX
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
     # The longest cas of two texts: op, name "k", and two lengths.
-    room = COMMAND_MAX - 3 - 2
-    assert len(cas_command("k", "e" * (room - 60), "v" * 60)) == COMMAND_MAX
-    raises(ValueError, cas_command, "k", "e" * (room - 60), "v" * 61)
+    space = COMMAND_MAX - 3 - 2
+    assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
+    raises(ValueError, cas_command, "k", "e" * (space - 60), "v" * 61)
 
 
 def test_a_bad_command_changes_nothing():
@@ -156,7 +156,7 @@ def test_a_bad_command_changes_nothing():
     assert machine.snapshot() == before
 
 
-def test_there_is_room_for_500_numbers_or_264_names():
+def test_there_is_space_for_500_numbers_or_264_names():
     for places in (range(500), ["name %06d" % n for n in range(264)]):
         machine = holding({place: HIGHEST for place in places})
         before = machine.snapshot()

@@ -415,7 +415,7 @@ def test_a_learner_is_caught_up_only_while_it_is_heard():
     assert name(3) in table[1].configuration.learners, "a voter at once"
 
 
-def test_a_voter_that_is_silent_for_long_makes_room_for_one_that_stands_by():
+def test_a_voter_that_is_silent_for_long_makes_space_for_one_that_stands_by():
     """docs/protocol.md, growth: first the silent voter is removed, then a learner becomes a
     voter."""
     table = led(3, QUICK)

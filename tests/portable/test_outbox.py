@@ -1,4 +1,5 @@
-"""Frames that the core wants to send: if there is no room for one more, the last one is dropped."""
+"""Frames that the core wants to send: if there is no space for one more, the last one is
+dropped."""
 
 from raftnow.raft import outbox
 from raftnow.raft.message import ACK, EVERYONE, VOTE
@@ -12,7 +13,7 @@ def sent(box):
     return found
 
 
-def test_what_makes_room_for_one_more_is_counted():
+def test_what_makes_space_for_one_more_is_counted():
     box = Outbox()
     for dst in range(CAPACITY + 3):
         box.add(ACK, dst, 1)

@@ -234,7 +234,7 @@ def test_a_client_hears_taken_then_committed_and_a_repeat_changes_nothing():
     assert table[1].log.last_index == last + 1
 
 
-def test_a_command_of_a_session_that_made_room_is_refused_never_applied():
+def test_a_command_of_a_session_that_made_space_is_refused_never_applied():
     table = led()
     session = opened(table)
     for number in range(SESSIONS_MAX):
@@ -319,7 +319,7 @@ def test_what_is_new_is_taken_beside_what_is_applied_already():
     assert ends[0] < ends[1] == ends[2], "what is all applied stays out of the log"
 
 
-# Sessions that made room.
+# Sessions that made space.
 
 
 def close(table, session):
@@ -333,7 +333,7 @@ def close(table, session):
     assert session not in table[1].sessions.ids()
 
 
-def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_room():
+def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_space():
     """The same for a node's own app: on that 'certain' no the node gives the command a number in
     a new session."""
     table = Table(3, Settings(snapshot_entries=8, keep_entries=0))
@@ -375,7 +375,7 @@ def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_room
 
 
 def test_an_opening_or_a_command_that_fits_into_no_append_entries_is_refused():
-    """A FORWARD carries more than an AppendEntries has room for: a leader that took it would never
+    """A FORWARD carries more than an AppendEntries has space for: a leader that took it would never
     come to the end of its log in `replication.broadcast`."""
     table = led()
     session = opened(table)

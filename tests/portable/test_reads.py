@@ -87,7 +87,7 @@ def test_while_the_channel_is_used_up_a_follower_does_not_ask():
 
 
 def test_many_late_reads_are_repeated_as_often_as_one():
-    """At the slowest rate, repeats filled the channel, and the leader had no room to answer."""
+    """At the slowest rate, repeats filled the channel, and the leader had no space to answer."""
     table = written()
     heard = []
     table.members[1].reads.on_read = heard.append
@@ -213,7 +213,7 @@ def test_too_many_at_once_is_busy():
     assert answers[-1] == [(BUSY, 5)] and answers[0] == []
 
 
-def test_a_repeated_question_takes_no_room():
+def test_a_repeated_question_takes_no_space():
     table = written()
     table.cut = {(3, 1)}
     asked = []

@@ -169,14 +169,14 @@ def test_a_malformed_command_changes_nothing():
     assert give(table, 4, 1, last, 0) == COMMITTED
 
 
-# Who makes room.
+# Who makes space.
 
 
 def full():
     return opened(*[client(number) for number in range(SESSIONS_MAX)])
 
 
-def test_the_session_that_was_used_least_lately_makes_room():
+def test_the_session_that_was_used_least_lately_makes_space():
     """Thesis 6.3: which one must be agreed; here it follows from the log."""
     table = full()
     give(table, 100, 1, 1)
@@ -229,7 +229,7 @@ def drive(table, begin, steps):
 
 
 def test_what_comes_after_a_snapshot_is_the_same_with_and_without_it():
-    """redisraft #568, and which session makes room: nodes that were sent a snapshot
+    """redisraft #568, and which session makes space: nodes that were sent a snapshot
     must go on as those that applied every entry."""
     table = full()
     drive(table, 100, 200)
@@ -238,7 +238,7 @@ def test_what_comes_after_a_snapshot_is_the_same_with_and_without_it():
         assert drive(table, begin, 50) == drive(other, begin, 50)
         assert table.ids() == other.ids() and table.snapshot() == other.snapshot()
         other = restored(other)
-    assert min(table.ids()) > 1, "sessions have made room in the meantime"
+    assert min(table.ids()) > 1, "sessions have made space in the meantime"
 
 
 def test_every_outcome_fits_into_an_image():

@@ -39,7 +39,7 @@ from raftnow.tools.sim import campaign
 from raftnow.tools.sim.campaign import fuzz
 from raftnow.tools.sim.checks import Checks, Violation
 from raftnow.tools.sim.faults import Faults, settle
-from raftnow.tools.sim.histories import LINEARIZABILITY, judge
+from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
 from tests.sim.test_sim import led, printed, write
 
@@ -226,7 +226,7 @@ def test_caught_only_by_checking_the_answers_to_clients(monkeypatch):
     monkeypatch.setattr(Checks, "read_ends", lambda *_: None)
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
-            judge(isolated_leader(seed, 600_000))
+            check_linearizability(isolated_leader(seed, 600_000))
     assert violation.value.property == LINEARIZABILITY
     assert "read 0 lease" in violation.value.facts
 

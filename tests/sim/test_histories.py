@@ -4,7 +4,7 @@ from raftnow.raft.database import add_command, cas_command, delete_command, set_
 from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import settle
-from raftnow.tools.sim.histories import LINEARIZABILITY, history_of, judge
+from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability, history_of
 from raftnow.tools.sim.world import World
 
 
@@ -55,7 +55,7 @@ def test_the_history_has_all_requests_and_answers():
         'b%d read all lease = 0=-5 1=34 2=0 3=0 4=0 "k"=3' % leader,
         'b3 read all stale 3/1 = 0=-5 1=34 2=0 3=0 4=0 "k"=3',
     ]
-    assert judge(world) == 0
+    assert check_linearizability(world) == 0
 
 
 def test_runs_with_faults_have_reads_of_every_level():

@@ -49,5 +49,5 @@ def test_a_store_that_is_wrong_is_noticed(store, says):
         def open(self):
             return store(self.chip)
 
-    lost = [powercuts.judge_run(Ring, seed)[2] or "" for seed in range(1, 9)]
+    lost = [powercuts.check_run(Ring, seed)[2] or "" for seed in range(1, 9)]
     assert any(says in text for text in lost), lost

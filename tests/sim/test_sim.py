@@ -98,7 +98,7 @@ def test_what_the_command_line_prints_of_many_runs():
 
 
 def test_an_event_that_is_too_rare_is_reported(monkeypatch):
-    monkeypatch.setattr(campaign, "_JUDGED_RUNS", 2)
+    monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
     result = fuzz(2, 3, 0.5)
     assert not result["ok"] and "installed" in result["rare"] and "violation" not in result
 
@@ -121,7 +121,7 @@ def test_a_node_may_answer_each_frame_of_its_leader():
     assert run(980002394, 7, 30)["ok"]
 
 
-# Stories.
+# Scenarios.
 
 
 @pytest.mark.parametrize("seed", range(1, 21))

@@ -7,15 +7,15 @@ from PyQt6.QtWidgets import QLabel, QToolTip
 from raftnow.raft.database import set_command
 from raftnow.raft.message import COMMAND
 from tests.demo_cluster import DemoCluster
-from tests.model.test_trace_checker import Story, appends, applied
+from tests.model.test_trace_checker import FrameSequence, appends, applied
 from tests.viewer.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401
 
 
 def hears(window, frames):
     """The viewer hears `frames`, with the time of now."""
-    story = Story()
-    story.now_ms = window.history.last_ms
-    window.history.take([story.says(*frame[:3], **frame[3]) for frame in frames])
+    sequence = FrameSequence()
+    sequence.now_ms = window.history.last_ms
+    window.history.take([sequence.says(*frame[:3], **frame[3]) for frame in frames])
     window.invariants.refresh()
 
 

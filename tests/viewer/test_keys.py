@@ -53,7 +53,7 @@ def prepare(window, name):
         window.history.note(window.now_ms(), None, "an event behind it")
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)
         window.player.playing = False
-    QApplication.processEvents()  # the closed panel gives its room back
+    QApplication.processEvents()  # the closed panel gives its space back
     window.activateWindow()
     window.topology.setFocus()
 

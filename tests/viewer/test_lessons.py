@@ -14,8 +14,8 @@ from tests.viewer.test_viewer import cluster, open_window  # noqa: F401
 
 @pytest.mark.parametrize("name", LESSONS)
 def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
-    story = Scenario(found(name))
-    assert story.title == LESSONS[name] and story.question.endswith("?")
+    lesson = Scenario(found(name))
+    assert lesson.title == LESSONS[name] and lesson.question.endswith("?")
     window = Window(None, name, replay=perform(name), perform=perform, lesson=name)
     qtbot.addWidget(window)
     window.show()
@@ -23,13 +23,13 @@ def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
     yes, no, following = strip.buttons.values()
     player.change_speed(100)
     qtbot.waitUntil(lambda: window.focusWidget() is yes)  # the lesson has paused
-    assert story.question in strip.label.text() and yes.isVisible() and not following.isVisible()
-    assert len(window.model.nodes) >= 3 and story.moral not in strip.label.text()
+    assert lesson.question in strip.label.text() and yes.isVisible() and not following.isVisible()
+    assert len(window.model.nodes) >= 3 and lesson.moral not in strip.label.text()
     height = window.topology.height()
     yes.click()
-    qtbot.waitUntil(lambda: story.moral in strip.label.text())
-    right = ", as you said" if story.answer == "Yes" else ""
-    assert f"<b>{story.answer}</b>{right}." in strip.label.text()
+    qtbot.waitUntil(lambda: lesson.moral in strip.label.text())
+    right = ", as you said" if lesson.answer == "Yes" else ""
+    assert f"<b>{lesson.answer}</b>{right}." in strip.label.text()
     assert window.model.alarms == 0 and window.topology.height() == height
     assert following.isVisible() == (name != list(LESSONS)[-1])
 
@@ -62,7 +62,7 @@ def test_the_timeline_of_a_lesson_has_each_leader_in_its_time(qtbot):
     assert len(set(leads)) > 1
 
 
-def test_a_story_of_your_own_is_shown_without_a_question(tmp_path, qtbot):
+def test_a_scenario_of_your_own_is_shown_without_a_question(tmp_path, qtbot):
     path = tmp_path / "mine.txt"
     path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
     window = Window(None, "", replay=perform(str(path)), lesson=str(path))

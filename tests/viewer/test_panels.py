@@ -183,12 +183,12 @@ def test_nothing_is_cut_off_on_a_small_laptop(window, qtbot, panel):
 
 
 def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
-    room, title_bar = window.screen().availableSize(), 40  # px, as on usual desktops
-    assert window.height() + title_bar <= room.height() and window.width() < room.width()
+    space, title_bar = window.screen().availableSize(), 40  # px, as on usual desktops
+    assert window.height() + title_bar <= space.height() and window.width() < space.width()
 
 
 @pytest.mark.slow
-def test_open_panels_have_enough_room_and_tabs_take_turns(window, qtbot):
+def test_open_panels_have_enough_space_and_tabs_take_turns(window, qtbot):
     window.resize(1350, 720)
     buttons = dict(zip((name for name, *_ in PANELS), window.docks.buttons, strict=True))
 

@@ -216,44 +216,44 @@ def test_random_datagrams_do_no_harm(window, qtbot, cluster):
 
 def test_another_cluster_is_not_reported_as_a_wrong_key(open_window, qtbot, cluster):
     other = open_window(cluster.port, cluster.key, name="another")
-    qtbot.waitUntil(lambda: "Only another cluster" in other.trouble.label.text())
+    qtbot.waitUntil(lambda: "Only another cluster" in other.error_banner.label.text())
 
 
 def test_a_wrong_key_is_reported(open_window, qtbot, cluster):
     one = open_window(cluster.port, b"not the key of the nodes.......")
-    qtbot.waitUntil(lambda: "Wrong key" in one.trouble.label.text())
+    qtbot.waitUntil(lambda: "Wrong key" in one.error_banner.label.text())
 
 
 @pytest.mark.slow
 def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     def app_fails():
         window.model.nodes[4].complaint = "app.py line 6: OSError"
-        return "Node 4: app.py line 6: OSError" in window.trouble.label.text()
+        return "Node 4: app.py line 6: OSError" in window.error_banner.label.text()
 
     qtbot.waitUntil(app_fails)
     window.model.nodes[4].complaint = ""
-    qtbot.waitUntil(window.trouble.isHidden)
+    qtbot.waitUntil(window.error_banner.isHidden)
 
     def lose_frames():
         with cluster.lock:
             for node in cluster.nodes.values():
                 node.driver.codec.count += 1  # as if it had sent a frame that nobody heard
-        return "closer to the nodes" in window.trouble.label.text()
+        return "closer to the nodes" in window.error_banner.label.text()
 
     qtbot.waitUntil(lose_frames)
-    assert window.trouble.isVisible()
+    assert window.error_banner.isVisible()
     batch = protocol.Batch()
     of = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
     batch.add(1, -40, bytes(6), b"\x20\1" + of + bytes(40), 45)
     cluster.inject(bytes(batch.take()))
-    qtbot.waitUntil(lambda: "node 9 speaks version 2" in window.trouble.label.text())
+    qtbot.waitUntil(lambda: "node 9 speaks version 2" in window.error_banner.label.text())
 
 
 def simulated_status():
     """The Status of a demo, and its Subscription."""
     subscription = SimpleNamespace(refused=0, refusal="slow down", lost=0)
     client = SimpleNamespace(other_versions={}, subscription=subscription)
-    return Status(SimpleNamespace(trouble=str, client=client), simulated=True), subscription
+    return Status(SimpleNamespace(diagnosis=str, client=client), simulated=True), subscription
 
 
 def test_refused_frames_are_reported_for_five_seconds():
@@ -262,7 +262,7 @@ def test_refused_frames_are_reported_for_five_seconds():
     for second in range(12):
         subscription.refused += second == 3
         status.tick(SimpleNamespace(nodes={}), 1000 * second)
-        reported.append(status.trouble())
+        reported.append(status.diagnosis())
     assert (
         reported
         == [""] * 3 + ["The collector refused frames of this host: slow down"] * 5 + [""] * 4
@@ -275,15 +275,15 @@ def test_if_a_demo_loses_frames_the_host_is_too_busy():
     for second in range(10):
         status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
         node.frames, node.missed, subscription.lost = node.frames + 1, node.missed + 1, second
-    assert "50 % of the nodes' frames are lost. This host is too busy" in status.trouble()
+    assert "50 % of the nodes' frames are lost. This host is too busy" in status.diagnosis()
 
 
 def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
     cluster.network.is_down = True
-    qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.trouble.label.text())
+    qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.error_banner.label.text())
     cluster.network.is_down = False
-    qtbot.waitUntil(window.trouble.isHidden)
+    qtbot.waitUntil(window.error_banner.isHidden)
     assert any(e.text == "the collector is heard again" for e in window.model.events)
 
 
@@ -293,7 +293,7 @@ def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
     one = open_window(port, b"x" * 32)
-    qtbot.waitUntil(lambda: "obody listens" in one.trouble.label.text())
+    qtbot.waitUntil(lambda: "obody listens" in one.error_banner.label.text())
 
 
 def test_many_frames_at_once_are_not_lost(open_window, qtbot):

@@ -71,7 +71,7 @@ def test_the_watchdog_restarts_a_board_unless_it_is_fed(boards):
 def test_nvs_survives_a_power_cut(boards):
     start(boards, "A")
     answer(boards, "A", "n=esp32.NVS('t'); n.set_i32('term', 7); machine.RTC().memory(b'gone')")
-    answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")  # more than it has room for
+    answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")  # more than it has space for
     size = boards.log("A").stat().st_size
     boards.restart("A")
     boards.wait_for("A", ">>> ", start=size)
@@ -107,7 +107,7 @@ def test_the_table_of_senders_is_locked_by_a_bit(boards):
 
 def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
     """Measured: up to 46 KB of heap in use, 100 KB are left; 56 to 107 KB: 41; from 118 KB: 0.1. A
-    frame of 250 bytes takes 436; without room for it, send() raises an error after 2 s."""
+    frame of 250 bytes takes 436; without space for it, send() raises an error after 2 s."""
     start(boards, "A")
     left = "esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]"
     for in_use, expected in ((46, 98304), (56, 41000), (107, 41000), (118, 100)):

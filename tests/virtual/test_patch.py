@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 NODES = (1, 2, 3)
 
 
-class Room(VirtualCluster):
+class Site(VirtualCluster):
     """`folder`: for copies of the sources."""
 
     def __init__(self, folder):
@@ -51,44 +51,44 @@ class Room(VirtualCluster):
 
 def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
     steps = []
-    with Room(tmp_path) as room, Link.to(room.cluster) as link:
+    with Site(tmp_path) as site, Link.to(site.cluster) as link:
         link.wait_leader(WAIT_S)
-        good, bad = room.changed("good", "print('MENDED')"), room.changed("bad", "self.none()")
+        good, bad = site.changed("good", "print('MENDED')"), site.changed("bad", "self.none()")
         patch.update(link, steps.append, good)
-        assert room.mended() == [1, 2, 3] and room.boots() == [2, 2, 2]
+        assert site.mended() == [1, 2, 3] and site.boots() == [2, 2, 2]
         assert sum("takes over" in step for step in steps) == 1
 
         with pytest.raises(BoardError, match="node . fails with this, and runs without it"):
             patch.update(link, steps.append, bad)
-        boots = room.boots()
+        boots = site.boots()
         assert sorted(boots) == [2, 2, 6], "three bad starts, and the others were left alone"
         tried = NODES[boots.index(6)]
-        assert tried not in room.mended()
+        assert tried not in site.mended()
         link.run(lambda: False, 1)
-        room.restart(tried)
-        assert room.mended() == [1, 2, 3], "they have gone back to the one before"
+        site.restart(tried)
+        assert site.mended() == [1, 2, 3], "they have gone back to the one before"
 
-        with SerialBoard(room.boards.port(room.board(tried))) as board:
+        with SerialBoard(site.boards.port(site.board(tried))) as board:
             assert provision.look(board).patch > 0
-        room.boards.flash(room.board(tried), modules(room.changed("other", "pass")))
-        room.restart(tried)
-        assert tried not in room.mended(), "it was for other firmware"
+        site.boards.flash(site.board(tried), modules(site.changed("other", "pass")))
+        site.restart(tried)
+        assert tried not in site.mended(), "it was for other firmware"
         with pytest.raises(BoardError, match="not all boards have the same firmware"):
             patch.update(link, steps.append)
-        room.boards.flash(room.board(tried), modules())
-        room.restart(tried)
+        site.boards.flash(site.board(tried), modules())
+        site.restart(tried)
         patch.update(link, steps.append)
-        assert room.mended() == [], "our sources are what is frozen"
+        assert site.mended() == [], "our sources are what is frozen"
 
 
 def test_a_patch_with_which_no_leader_is_found_is_given_up(tmp_path):
     """Otherwise, it could not be removed by radio."""
-    with Room(tmp_path) as room, Link.to(room.cluster) as link:
+    with Site(tmp_path) as site, Link.to(site.cluster) as link:
         link.wait_leader(WAIT_S)
         head = "    def send(self, frame):\n"
-        mute = room.changed("mute", "return True", "firmware/radio/espnow.py", head)
+        mute = site.changed("mute", "return True", "firmware/radio/espnow.py", head)
         apps = mute / "firmware/apps/current.py"
         apps.write_text(apps.read_text().replace("30_000", "3_000"))  # its patience, in ms
         with pytest.raises(BoardError, match="node . fails with this, and runs without it"):
             patch.update(link, print, mute)
-        assert sorted(room.boots()) == [1, 1, 3]
+        assert sorted(site.boots()) == [1, 1, 3]

@@ -68,7 +68,7 @@ def heat(me):
 }
 
 
-class Room(VirtualCluster):
+class Site(VirtualCluster):
     def __init__(self, folder):
         super().__init__("test-push", nodes=3)
         self.folder = folder
@@ -96,67 +96,67 @@ class Room(VirtualCluster):
 
 
 @pytest.fixture
-def room(tmp_path):
-    with Room(tmp_path) as room:
-        yield room
+def site(tmp_path):
+    with Site(tmp_path) as site:
+        yield site
 
 
-def test_an_app_is_pushed_and_replaced_by_the_one_before(room):
-    code, told = room.push(FIRST)
+def test_an_app_is_pushed_and_replaced_by_the_one_before(site):
+    code, told = site.push(FIRST)
     assert code == 0 and len(re.findall(r"node \d  example\.py  for", told)) == 3, told
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set(-1, 1)\n", "line 2: ValueError: a place"),
         (HOARDS, r"line \d took the memory that Wi-Fi needs and was stopped"),
     ):
-        code, told = room.push(bad)
+        code, told = site.push(bad)
         assert code == 1 and "went back to the previous app" in told
         # Once it has failed on two of three, the third may go back before it fails there, too.
         failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, told))
         assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, told
         why = r"the new app failed \(example\.py %s.*\), so the nodes went back to example.py"
-        eventually(lambda why=why % error: re.search(why, room.run("app")[1]))
+        eventually(lambda why=why % error: re.search(why, site.run("app")[1]))
     begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
-    eventually(lambda: [re.findall("BEGINS|ENDS", one) for one in room.consoles()] == [begun] * 3)
-    code, told = room.push(BLOCKS_ON_ONE)
+    eventually(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
+    code, told = site.push(BLOCKS_ON_ONE)
     assert code == 1 and len(re.findall(r"node \d  house\.py  for", told)) == 3, told
     assert re.search(r"rooms\.py line \d blocked this node for a second and was stopped", told)
-    room.boards.restart(room.board(3))
-    eventually(lambda: room.consoles()[2].count("WARM") == 2)
-    code, told = room.run("app", "back")
+    site.boards.restart(site.board(3))
+    eventually(lambda: site.consoles()[2].count("WARM") == 2)
+    code, told = site.run("app", "back")
     assert code == 0 and told.count("example.py  for") == 3, told
-    assert [room.boards.boots(room.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
-    (room.folder / "main.py").write_text(FIRST)
-    port = room.boards.directory / "node1" / "port"
-    code, told = room.run("flash", "--port", port, "--app", room.folder / "main.py")
+    assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
+    (site.folder / "main.py").write_text(FIRST)
+    port = site.boards.directory / "node1" / "port"
+    code, told = site.run("flash", "--port", port, "--app", site.folder / "main.py")
     assert code == 0 and "it still runs that one: 'raftnow app push" in told, told
 
 
-def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(room):
-    room.push(FILLS)
-    eventually(lambda: all("FULL" in one for one in room.consoles()))
-    assert all("NVS_NOT_ENOUGH_SPACE" in one for one in room.consoles())
-    told = room.run("app")[1]
+def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
+    site.push(FILLS)
+    eventually(lambda: all("FULL" in one for one in site.consoles()))
+    assert all("NVS_NOT_ENOUGH_SPACE" in one for one in site.consoles())
+    told = site.run("app")[1]
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, told), told
-    code, told = room.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
+    code, told = site.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
     assert code == 0 and len(re.findall(r"node \d  example\.py  for", told)) == 3, told
-    eventually(lambda: all("BEGINS" in one for one in room.consoles()))
+    eventually(lambda: all("BEGINS" in one for one in site.consoles()))
 
 
-def test_an_app_that_blocks_at_its_end_is_not_taken_for_the_next_one(room):
+def test_an_app_that_blocks_at_its_end_is_not_taken_for_the_next_one(site):
     """Otherwise the boards would go back to the app that blocks."""
-    assert room.push(FIRST.replace('print("ENDS")', "while True: pass"))[0] == 0
-    code, told = room.push(FIRST)
+    assert site.push(FIRST.replace('print("ENDS")', "while True: pass"))[0] == 0
+    code, told = site.push(FIRST)
     assert code == 0, told
 
 
-def test_no_app_stops_a_board_for_good(room):
+def test_no_app_stops_a_board_for_good(site):
     """Such as one that crashes the board twice in a minute, or a damaged file."""
-    assert room.push(FIRST)[0] == 0
+    assert site.push(FIRST)[0] == 0
     for attempt in (1, 2):
-        code, told = room.push("import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST)
+        code, told = site.push("import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST)
         assert code == 1 and "crashed again" in told, told
-    with Link.to(room.cluster) as link:
+    with Link.to(site.cluster) as link:
         image = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", image, number_of(sha256(image).digest()))
         members = link.present()
@@ -170,10 +170,10 @@ def test_no_app_stops_a_board_for_good(room):
             }
 
         eventually(is_back)
-    assert [room.boards.boots(room.board(node)) for node in (1, 2, 3)] == [5, 5, 5]
+    assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [5, 5, 5]
 
 
-def test_the_command_or_the_collector_dies_and_the_next_push_works(room, monkeypatch):
+def test_the_command_or_the_collector_dies_and_the_next_push_works(site, monkeypatch):
     """At several moments of the push."""
     monkeypatch.setattr(apps, "FAILS_S", 0.2)
     send = Client._send
@@ -183,8 +183,8 @@ def test_the_command_or_the_collector_dies_and_the_next_push_works(room, monkeyp
         raise SystemExit(9)
 
     def switched_off(patch):
-        room.boards.kill(COLLECTOR)
-        threading.Timer(2, room.boards.start, [COLLECTOR]).start()
+        site.boards.kill(COLLECTOR)
+        threading.Timer(2, site.boards.start, [COLLECTOR]).start()
 
     moments = [(PIECE, 1), (PIECE, 5), (PIECE, 7), (ORDER, 1)]
     for number, (kind, count) in enumerate(moments):
@@ -202,7 +202,7 @@ def test_the_command_or_the_collector_dies_and_the_next_push_works(room, monkeyp
 
                 patch.setattr(Client, "_send", until)
                 data = bytes([65 + number]) * 1300
-                code, told = room.push("%s = %r\n" % (end.__name__, data) + FIRST)
+                code, told = site.push("%s = %r\n" % (end.__name__, data) + FIRST)
             assert not left and code == (9 if end == killed else 0), told
-            code, told = room.push("NUMBER = %d\n" % number + FIRST)
+            code, told = site.push("NUMBER = %d\n" % number + FIRST)
             assert code == 0 and told.count("example.py  for") == 3, told

@@ -107,7 +107,7 @@ def test_a_frame_that_is_too_long_costs_the_receive_buffer_at_most(boards):
     assert eval(answer(boards, "old", receive)) == ([44, 0, 0], 1), "300 modulo 256, then nonsense"
     assert eval(answer(boards, "new", receive)) == ([300, 40, 0], 0)
     boards.ask("other", "r.send(f); time.sleep_ms(20)")
-    assert eval(answer(boards, "old", receive)) == ([40, 0, 0], 1), "cured"
+    assert eval(answer(boards, "old", receive)) == ([40, 0, 0], 1), "recovered"
 
 
 def test_no_frame_is_read_before_it_is_complete(boards):

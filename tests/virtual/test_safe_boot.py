@@ -175,7 +175,7 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     begin = len(prompt(boards))
     assert "full 28" in boards.log("board").read_text()
     boards.kill("board")
-    # What is removed makes room for what takes its place.
+    # What is removed makes space for what takes its place.
     boards.write_files("board", start_files(), ["/main.py"])
     boards.start("board")
     console = prompt(boards, begin)

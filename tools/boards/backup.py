@@ -70,7 +70,7 @@ def read(link):
 
 def changes(present, wanted):
     """The commands that turn the database `present` into `wanted`: [(text for a person, command)].
-    Commands that need more room come last. Raises ValueError if a value is not possible."""
+    Commands that need more space come last. Raises ValueError if a value is not possible."""
     done = [
         (change_text(place, value, None), delete_command(place))
         for place, value in present.items()

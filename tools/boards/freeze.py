@@ -20,7 +20,7 @@ _STEP = 0x4000  # Constants grow by this, so that small changes of modules move 
 # A pool of strings: previous pool, strings before, room, length, hashes, sizes; then the strings.
 _POOL = struct.Struct("<6I")
 _SORTED = 1 << 31  # a flag in the number of strings before
-_ROOM = 10  # the room in each pool of the official image
+_POOL_CAPACITY = 10  # the room in each pool of the official image
 _INTERNED = 25  # A shorter string constant is in a pool, as in MicroPython's own build.
 
 
@@ -36,7 +36,7 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     tables = Tables(image.end, found.strings, found.types)
 
     # MicroPython looks for strings first in the last pool, at a fixed address. We move that pool,
-    # and put an empty one there, which points to the new ones. It has no room, so that MicroPython
+    # and put an empty one there, which points to the new ones. It has no space, so that MicroPython
     # adds no strings to it.
     length = image.read(found.pool, _POOL.format)[3]
     moved = tables.add(*image.read(found.pool, "%ds" % (_POOL.size + 4 * length)))
@@ -77,7 +77,7 @@ class Interpreter:
     def _find_strings(self) -> tuple[int, list[str]]:
         pool, strings = 0, []
         for _ in range(3):  # MicroPython has three pools of strings
-            header = _words(pool, len(strings) | (_SORTED if strings else 0), _ROOM)
+            header = _words(pool, len(strings) | (_SORTED if strings else 0), _POOL_CAPACITY)
             pools = [(at, self._read_pool(at)) for at in self._application.find(header)]
             pool, found = _only([pool for pool in pools if pool[1]], "strings")
             strings += found

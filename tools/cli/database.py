@@ -54,7 +54,7 @@ def get(
                 link.run(lambda: node_ids <= set(link.databases()), ANSWER_S / 2)
                 held = link.databases()
                 if not held:
-                    fail(link.trouble() or "no node answers: 'raftnow status' says what to do")
+                    fail(link.diagnosis() or "no node answers: 'raftnow status' says what to do")
         except ValueError as error:
             fail(error)
         leader = link.leader()

@@ -37,7 +37,7 @@ SECTIONS = {
         "web": "web",
         "watch": "view",
         "replay": "view",
-        "judge": "view",
+        "check": "view",
         "export": "view",
     },
     "Manage a cluster": {

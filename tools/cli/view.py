@@ -12,7 +12,7 @@ import typer
 
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.printing import say
-from raftnow.host_ui.watch import judged, line, quietly
+from raftnow.host_ui.watch import invariant_report, line, quietly
 from raftnow.host_ui.watch import watch as show
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
@@ -174,7 +174,7 @@ def replay(
 
 
 @group.command()
-def judge(file: Recording):
+def check(file: Recording):
     """Check whether the cluster in a recording broke a rule of Raft.
 
     The exit code is 0 if it did not, and 1 if it did.
@@ -182,7 +182,7 @@ def judge(file: Recording):
     from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
-    say("\n".join(judged(history)))
+    say("\n".join(invariant_report(history)))
     raise typer.Exit(history.model.alarms > 0)
 
 

@@ -102,8 +102,8 @@ async function ask(name, ...how) {
 
 function show({ error, name, boards, file, saved, ...more }) {
   $("loaded").hidden = true;
-  set($("trouble"), { textContent: error, hidden: !error });
-  ($("work").hidden ? $("choice") : $("outcome")).after($("trouble"));
+  set($("error"), { textContent: error, hidden: !error });
+  ($("work").hidden ? $("choice") : $("outcome")).after($("error"));
   if (!name) return;
   $("choice").hidden = true;
   gateway = more.gateway;
@@ -165,7 +165,7 @@ $("gateway").onsubmit = () => false;
 
 $("go").onclick = async () => {
   set($("outcome"), { textContent: "", className: "" });
-  set($("trouble"), { textContent: "", hidden: true });
+  set($("error"), { textContent: "", hidden: true });
   $("log").replaceChildren();
   $("go").disabled = true;
   try {

@@ -11,7 +11,7 @@ from raftnow.host_ui.model.recording import RecordingError
 from raftnow.tools.sim.checks import Violation
 from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 from raftnow.tools.sim.faults import Faults, settle
-from raftnow.tools.sim.histories import judge
+from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.workers import workers
 from raftnow.tools.sim.world import World
@@ -31,12 +31,12 @@ KINDS = (
     "committed",
 )
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
-_JUDGED_RUNS = 100  # with fewer runs, that is not checked
-_JUDGED_TIMER_RUNS = 1000  # from so many runs on, each timer must expire in one of them
+_COVERAGE_RUNS = 100  # with fewer runs, that is not checked
+_COVERAGE_TIMER_RUNS = 1000  # from so many runs on, each timer must expire in one of them
 _LONG_EVERY = 40  # one seed in so many has the default settings, and outlasts every timer
 _SHORT_EVERY = 4  # one in so many has a short endurance phase
-_JUDGED_NODES = 3  # nor with fewer nodes: they have hardly any conflicts and snapshots
-_ROOMS = {"bytes_max": 300}, {}  # a small database, which is often full, or a normal one
+_COVERAGE_NODES = 3  # nor with fewer nodes: they have hardly any conflicts and snapshots
+_CAPACITIES = {"bytes_max": 300}, {}  # a small database, which is often full, or a normal one
 _DRIFTS_PPM = (100, 9000)  # two clocks may run apart by `drift_percent`, 2 by default
 _PROGRESS_S = 5
 _SHRINK = "make shrink SEED=%d NODES=%d SECONDS=%g > new.txt"
@@ -132,7 +132,7 @@ def play_run(world: World, faults: Faults, last_phase, seconds: float, record: s
         world.run_until(seconds * 1000)
         settle(world)
         last_phase.play()
-        undecided = judge(world)
+        undecided = check_linearizability(world)
 
     broken = broken_in(world, play)
     if record:
@@ -166,7 +166,7 @@ def _limits(seed, nodes):
         "keep_entries": random.choice((0, 2, 16)),
         "log_bytes": random.choice((1024, 8192)),
         "window": random.choice((4, 64)),
-        **random.choice(_ROOMS),
+        **random.choice(_CAPACITIES),
         # Short times, so that the leader changes the members many times in a run.
         "planned_voters": random.choice((nodes, nodes, max(1, nodes - 2))) | 1,
         "promote_ms": random.choice((100, 500, 2000)),
@@ -206,10 +206,10 @@ def fuzz(
     present = {
         kind: round(sum(result[kind] > 0 for result in results) / len(results), 3) for kind in KINDS
     }
-    judged = result["ok"] and runs >= _JUDGED_RUNS and not 0 < nodes < _JUDGED_NODES
-    rare = [kind for kind in KINDS if judged and present[kind] < LEAST_PRESENT]
+    checks_coverage = result["ok"] and runs >= _COVERAGE_RUNS and not 0 < nodes < _COVERAGE_NODES
+    rare = [kind for kind in KINDS if checks_coverage and present[kind] < LEAST_PRESENT]
     expired = {name: sum(name in result["expired"] for result in results) for name in timers}
-    if judged and runs >= _JUDGED_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
+    if checks_coverage and runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
         rare += [name for name in timers if not expired[name]]
     told = {
         "ok": result["ok"] and not rare,

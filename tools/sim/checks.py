@@ -319,7 +319,7 @@ class Checks(SafetyChecks):
                     if index == len(seen.entries) + 1:
                         seen.entries.append(entry)
         self._compacted(node, log, seen)
-        self.judge(node.id, raft, seen, node.durable.term)
+        self.check_step(node.id, raft, seen, node.durable.term)
         self._applied(node, raft, seen)
         while self.answers:
             self._answered(self.answers.pop(0))

@@ -8,7 +8,7 @@ from raftnow.host_ui.model.linearizable import History, Operation, check
 from raftnow.raft.message import COMMITTED, REJECTED, UNKNOWN
 
 LINEARIZABILITY = "linearizability"  # the name of the property
-_STATES = 5000  # the judge gives up after so many; it finds violations much earlier
+_STATES = 5000  # the checker gives up after so many; it finds violations much earlier
 
 
 def history_of(world):
@@ -22,7 +22,7 @@ def history_of(world):
     return told
 
 
-def judge(world):
+def check_linearizability(world):
     """Check that there is an order of all changes and reads that explains every answer. Raises
     Violation if there is none. Returns the number of places for which there were too many possible
     orders to decide it."""

@@ -50,7 +50,7 @@ class SafetyChecks:
         """(number, core) of all nodes that have power."""
         raise NotImplementedError
 
-    def judge(self, me, raft, seen, durable_term):
+    def check_step(self, me, raft, seen, durable_term):
         """Check the core `raft` of node `me` after a step. `seen` is its state before the step,
         and is updated. `durable_term`: the term on its flash."""
         log = raft.log

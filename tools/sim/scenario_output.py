@@ -20,7 +20,7 @@ from raftnow.raft.message import (
 from raftnow.raft.names import ROLE_NAMES, TYPE_NAMES
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.tools.sim.actions import Proposal
-from raftnow.tools.sim.histories import judge
+from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.scenario_parser import CommandError, form
 from raftnow.tools.sim.world import World
 
@@ -179,7 +179,7 @@ class ScenarioOutput(ABC):
         clients fit together. Prints the leaders and the number of committed entries. Each scenario
         ends with it."""
         checks = self.world.checks
-        judge(self.world)
+        check_linearizability(self.world)
         if checks.all_equal():
             checks.finish()
         led = ", ".join("%d by %d" % pair for pair in sorted(checks.leaders.items()))

@@ -127,7 +127,7 @@ class _ESPNow(io.IOBase):
         self.peers_table = _PeersTable()
         self._buffer = None  # received bytes; None while it is not active
         self._buffer_bytes = 0
-        self._room = None
+        self._reserved = None
         self._rxbuf = 2 * (_PACKET + MAX_DATA_LEN)
         self._peers = []
         self._sent = self._answered = 0
@@ -154,7 +154,7 @@ class _ESPNow(io.IOBase):
         if on:
             self._check_driver()
         if on is not None and bool(on) != (self._buffer is not None):
-            self._room = bytearray(self._rxbuf) if on else None  # the memory of the real buffer
+            self._reserved = bytearray(self._rxbuf) if on else None  # the memory of the real buffer
             self._drain()  # frames from before are lost
             if on:
                 self._buffer = bytearray()
@@ -350,8 +350,8 @@ class _ESPNow(io.IOBase):
         self._broadcasts += 1
         leaked = 0 < _LEAK_AFTER < self._broadcasts
         size = _SENDING + len(message)
-        room = 0 if leaked else min(_QUEUE_MAX, self._memory_left() // size)
-        if not self._wait_for_answers(room - 1, _QUEUE_TIMEOUT_MS):
+        free_slots = 0 if leaked else min(_QUEUE_MAX, self._memory_left() // size)
+        if not self._wait_for_answers(free_slots - 1, _QUEUE_TIMEOUT_MS):
             raise _error("NO_MEM")
         self._serial = (self._serial + 1) & 0xFFFF
         _chip.link.send(airlink.pack_send(_chip.link.mac, self._serial, message))
