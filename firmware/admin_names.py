@@ -4,7 +4,7 @@ from raftnow.firmware import admin
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 
 ORDER_TEXTS = {
-    admin.ORDER_TRANSFER: "hand leadership over",
+    admin.ORDER_TRANSFER: "transfer leadership",
     admin.ORDER_REMOVE: "remove the node",
     admin.ORDER_PROMOTE: "make the node a voter",
     admin.ORDER_DEMOTE: "make the node a learner",

@@ -35,9 +35,9 @@ def body(amount, lasts_s, members=()):
 
 
 def step_down(raft):
-    """Make the leader `raft` a follower that lets the others stand for election first."""
+    """Make the leader `raft` a follower that lets the others campaign first."""
     raft.become_follower(raft.term, codes.NOBODY)
-    raft.hold_back(raft.now_ms + 2 * raft.settings.election_max_ms)
+    raft.postpone_election(raft.now_ms + 2 * raft.settings.election_max_ms)
 
 
 class Faults:
@@ -89,7 +89,7 @@ class Faults:
                 return codes.NO_LEADER
             step_down(raft)
         elif what == TIME_OUT:
-            raft.stand_in(amount)
+            raft.set_election_timer(amount)
         else:
             return admin.BAD_ORDER
         return codes.ACCEPTED

@@ -144,7 +144,7 @@ def find_newest(raft: "State", index: int) -> tuple[int, Configuration]:
     return raft.snapshot.index, raft.snapshot.configuration
 
 
-def may_stand(raft: "Raft") -> bool:
+def may_campaign(raft: "Raft") -> bool:
     """True if this node is a voter, or was one until a removal that is not committed yet: it may
     hold entries that the others lack (thesis 4.2.2). False if terms or indexes are used up."""
     if raft.term + 1 >= COUNTER_LIMIT or raft.log.is_at_end():

@@ -7,7 +7,7 @@ OUTCOME_TEXTS = {
     message.COMMITTED: "committed",
     message.UNKNOWN: "unknown: no answer came in time, the change may still be committed",
     message.NO_LEADER: "rejected: no leader was found in time, nothing was changed",
-    message.BUSY: "rejected: no space just now, or leadership is being handed over: try again",
+    message.BUSY: "rejected: no space just now, or a leadership transfer is under way: try again",
     message.FENCED: "rejected: the write depends on cluster metadata that has changed",
     message.NO_SESSION: "rejected: the session is not open any more, the change was not applied",
     message.BAD_COMMAND: "rejected: the state machine does not know this command",

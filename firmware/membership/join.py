@@ -154,16 +154,16 @@ class Joining:
             self._peers.greet(now_ms)
             self._gathered_at_ms = now_ms + raft.settings.gather_ms
             self._adopt(raft.identity >> 8)
-            # It votes, but waits for the other nodes before it stands for election: a node that
+            # It votes, but waits for the other nodes before it campaigns: a node that
             # comes after the first election counts as LOST.
-            raft.hold_back(self._gathered_at_ms)
+            raft.postpone_election(self._gathered_at_ms)
         if self.state != codes.READY:
             return
         if raft.term or raft.log.last_index or now_ms >= self._gathered_at_ms:
             self.state = codes.JOINED
         elif list(self._first.values()).count(codes.READY) + 1 == len(first.voters):
             self.state = codes.JOINED
-            raft.hold_back(now_ms)
+            raft.postpone_election(now_ms)
             self._peers.greet(now_ms)
 
     # The leader's side.

@@ -111,7 +111,7 @@ class Probe:
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._ask(now_ms)
         if not self._has_held_back:
-            # Neither vote nor stand for election until the answer must have arrived: the members of
+            # Neither vote nor campaign until the answer must have arrived: the members of
             # the old generation could elect a leader. Only once: the frame may be a recording.
             self._has_held_back = True
             if raft.role != codes.LEADER:

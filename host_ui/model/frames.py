@@ -19,7 +19,7 @@ from raftnow.raft.message import (
     NOBODY,
     ORDER,
     OUTCOME,
-    PRE,
+    PRE_VOTE,
     SNAPSHOT,
     SNAPSHOT_ACK,
     SUCCESS,
@@ -93,7 +93,7 @@ def kind_of(message: Message) -> str:
     if message.type == ACK:
         return "Ack" if message.flags & SUCCESS else "Refusal"
     name = TYPE_NAMES[message.type]
-    if message.type in (VOTE_REQUEST, VOTE) and message.flags & PRE:
+    if message.type in (VOTE_REQUEST, VOTE) and message.flags & PRE_VOTE:
         return name.replace("Vote", "PreVote")
     return name
 

@@ -76,13 +76,13 @@ class SceneNode(NamedTuple):
 class Scene(NamedTuple):
     """`groups`: nodes of different groups do not hear each other; empty: there is one group.
     `waits`: how long the nodes have heard no leader, from 0 to 1, the longest election timeout;
-    None: not known. From `may_stand` on, a node may ask for votes."""
+    None: not known. From `may_campaign` on, a node may ask for votes."""
 
     nodes: dict[int, SceneNode]
     groups: list[list[int]]
     leader: int | None
     waits: float | None
-    may_stand: float = ELECTION.election_min_ms / ELECTION.election_max_ms
+    may_campaign: float = ELECTION.election_min_ms / ELECTION.election_max_ms
 
 
 class SceneBuilder:

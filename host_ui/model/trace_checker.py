@@ -45,7 +45,7 @@ from raftnow.raft.message import (
     NOBODY,
     OUTCOME,
     POLL,
-    PRE,
+    PRE_VOTE,
     SNAPSHOT,
     STALE,
     STATUS,
@@ -150,11 +150,11 @@ class TraceChecker:
         self._is_committed(message.last_index, message.last_term, message.term, source)
 
     def _vote_request(self, message, source):
-        if not message.flags & PRE:
+        if not message.flags & PRE_VOTE:
             self._votes(message.term, source, source.who)  # §5.2: for itself
 
     def _vote(self, message, source):
-        if message.flags & (GRANTED | PRE) == GRANTED:
+        if message.flags & (GRANTED | PRE_VOTE) == GRANTED:
             candidate = identity(message.dst, message.dst_incarnation)
             self._votes(message.term, source, candidate)
 

@@ -279,8 +279,8 @@ class TopologyView(QWidget):
         if waits is None:
             return
         box = QRectF(point.x() - reach, point.y() - reach, 2 * reach, 2 * reach)
-        may_stand = waits > self.scene.may_stand
-        painter.setPen(QPen(QColor(look.warn if may_stand else look.dim), 3))
+        may_campaign = waits > self.scene.may_campaign
+        painter.setPen(QPen(QColor(look.warn if may_campaign else look.dim), 3))
         painter.setBrush(Qt.BrushStyle.NoBrush)
         painter.drawArc(box, 90 * 16, int(-360 * 16 * waits))
 

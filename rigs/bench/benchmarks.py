@@ -95,7 +95,7 @@ def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, nodes=5):
     """Writes that are committed per second, if all nodes together offer so many. `cap`: the limit
     for airtime, percent. `busy`: writes that were refused. `fairness`: writes of the node with the
     fewest, divided by those of the node with the most. `reserve`: `full` if flash sectors were
-    erased before, `none` as after a long load; then the leader hands over once."""
+    erased before, `none` as after a long load; then the leader transfers leadership once."""
     rows = []
     for percent, reserve in ((30, "full"), (100, "full"), (30, "none"), (100, "none")):
         for rate in offered if reserve == "full" else offered[-3:]:
@@ -161,8 +161,8 @@ def failover(deaths=1000, nodes=5, cases=_FAILOVERS):
 
 
 def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
-    """Milliseconds for a write at a follower, while the leader hands over (as before a planned
-    restart), and while it stays."""
+    """Milliseconds for a write at a follower, while the leader transfers leadership (as before a
+    planned restart), and while it stays."""
     rows = []
     for loss in losses:
         cluster = BenchCluster(nodes, loss)
@@ -173,7 +173,7 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
             writer = [me for me in cluster.world.nodes if me != leader][number // 2 % (nodes - 1)]
             leaves = number % 2
             if leaves:
-                cluster.world.nodes[leader].running.hand_over()
+                cluster.world.nodes[leader].running.transfer_leadership()
                 cluster.world.run(1)
             began_us = cluster.world.now_us
             cluster.write(writer)

@@ -262,7 +262,7 @@ def replay_turn(node):
 
 def _rest(store):
     """Erase flash sectors. In the simulator, the loop did that in quiet moments, which are not in
-    the trace. Without erased sectors, a leader would hand over."""
+    the trace. Without erased sectors, a leader would transfer leadership."""
     while store.dirty and store.ready < _READY:
         store.tend()
 

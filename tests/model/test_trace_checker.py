@@ -24,7 +24,7 @@ from raftnow.raft.message import (
     NOOP,
     OUTCOME,
     POLL,
-    PRE,
+    PRE_VOTE,
     STATUS,
     VOTE,
     VOTE_REQUEST,
@@ -107,7 +107,7 @@ CASES = {
         [
             votes(3, 3, 1),
             votes(3, 3, 1),
-            votes(3, 3, 2, flags=GRANTED | PRE),
+            votes(3, 3, 2, flags=GRANTED | PRE_VOTE),
             votes(3, 3, 2, flags=0),
             votes(3, 4, 2),
             votes(3, 4, 1, incarnation=2),  # the same id after its flash was erased: another node
@@ -116,7 +116,7 @@ CASES = {
     "a candidate also votes for another node": (
         trace_checker.VOTES,
         [(3, VOTE_REQUEST, 3, {}), votes(3, 3, 1)],
-        [(3, VOTE_REQUEST, 3, {"flags": PRE}), votes(3, 3, 1)],
+        [(3, VOTE_REQUEST, 3, {"flags": PRE_VOTE}), votes(3, 3, 1)],
     ),
     "two votes, with a restart between them": (
         trace_checker.VOTES,

@@ -29,7 +29,7 @@ def stand(table, me):
     table.tick(0, [me])
 
 
-def test_a_follower_stands_when_its_timeout_has_passed():
+def test_a_follower_campaigns_when_its_timeout_has_passed():
     table = Table()
     assert table[1].role == FOLLOWER
     table.tick(149)

@@ -35,7 +35,7 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
     for me, node in testbed.nodes.items():
         assert node.driver.codec.epoch == epochs[me] + 1 == node.raft.epoch
         assert node.driver.codec.seq < 10_000
-    assert testbed[leader].raft.role != LEADER, "it has handed over"
+    assert testbed[leader].raft.role != LEADER, "it has transferred leadership"
     assert silent_ms < 300
     testbed.open_session(testbed.leader().number)
 

@@ -87,5 +87,5 @@ def test_a_new_chip_gets_a_dead_node_s_id_although_leaders_keep_changing():
     testbed.join(4, dead)
     for _ in range(2 * QUICK["remove_ms"] // 2000):
         testbed.run(2000)
-        testbed.leader().driver.hand_over()
+        testbed.leader().driver.transfer_leadership()
     assert testbed[4].state == JOINED

@@ -15,7 +15,7 @@ from raftnow.raft.message import (
     LEASE_GRANTED,
     LINEARIZABLE,
     NOBODY,
-    PRE,
+    PRE_VOTE,
     REMOVED,
     SUCCESS,
     TIMEOUT_NOW,
@@ -171,7 +171,7 @@ def test_an_answer_to_an_old_term_promises_nothing():
 
 
 def test_it_is_void_from_before_the_order_to_take_over():
-    """Rule 5; etcd-io/raft #99: the successor stands at once, whatever was promised."""
+    """Rule 5; etcd-io/raft #99: the successor campaigns at once, whatever was promised."""
     table = led()
     hear(table, answers(table, heartbeat(table), 2, 3))
     assert table[1].has_lease()
@@ -229,7 +229,7 @@ def test_a_leader_that_is_being_removed_does_not_count_itself():
 def test_a_promise_holds_from_when_the_heartbeat_came():
     """Thesis 4.2.3, 6.4.1: no vote and no pre-vote, not even the term counts. A follower may forget
     whom it follows, but not what it promised."""
-    for flags, follows in ((0, 1), (PRE, 1), (0, NOBODY)):
+    for flags, follows in ((0, 1), (PRE_VOTE, 1), (0, NOBODY)):
         table = led()
         answers(table, heartbeat(table), 2)
         came_ms = table.now_ms
@@ -245,7 +245,7 @@ def test_a_promise_holds_from_when_the_heartbeat_came():
 
 def test_a_rebooted_voter_is_silent_for_the_longest_promise():
     """Rule 4: it forgot what it promised. No vote, no pre-vote, no vote for a successor."""
-    for flags in (0, PRE, TRANSFER):
+    for flags in (0, PRE_VOTE, TRANSFER):
         table = led()
         answers(table, heartbeat(table), 2)
         table.crash(2)

@@ -281,7 +281,7 @@ def test_a_candidate_that_is_no_voter_does_not_count_itself():
     table.tick(0, [1])
     table.settle()
     table[1].become_follower(1, NOBODY)
-    assert membership.may_stand(table[1]) and name(1) not in table[1].configuration.voters
+    assert membership.may_campaign(table[1]) and name(1) not in table[1].configuration.voters
     table.cut = {(1, 3), (3, 1), (2, 3), (3, 2)}
     table[1].election_at_ms = table.now_ms = table.now_ms + LONG_MS
     table.tick(0, [1])
@@ -292,7 +292,7 @@ def test_a_candidate_that_is_no_voter_does_not_count_itself():
     assert table[1].commit_index > table[1].configuration_index and table[1].role == FOLLOWER
 
 
-def test_a_node_whose_removal_is_committed_does_not_stand():
+def test_a_node_whose_removal_is_committed_does_not_campaign():
     """Nor does a learner."""
     for role in (REMOVED, LEARNER):
         table = led(3)

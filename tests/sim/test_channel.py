@@ -90,7 +90,7 @@ def test_an_order_moves_all_nodes_and_the_leader_stays():
         move(world, 6)
         assert all_on(world, 6, 1000) < 700
         world.run(1000)
-        assert world.nodes[world.leader()].raft.term == term, "nobody stood for election"
+        assert world.nodes[world.leader()].raft.term == term, "nobody campaigned"
         write(world)
 
 

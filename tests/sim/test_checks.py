@@ -26,7 +26,7 @@ from raftnow.raft.message import (
     NO_LEADER,
     NOBODY,
     NOOP,
-    PRE,
+    PRE_VOTE,
     SHARED,
     VOTE,
     VOTE_REQUEST,
@@ -81,7 +81,7 @@ def handle(monkeypatch, kind, handler):
 
 def test_caught_voting_twice(monkeypatch):
     def on_vote_request(raft, message):
-        if not message.flags & PRE and raft.role == FOLLOWER:
+        if not message.flags & PRE_VOTE and raft.role == FOLLOWER:
             raft.vote = NOBODY
         election.on_vote_request(raft, message)
 

@@ -165,8 +165,8 @@ def test_an_attacker_who_plays_back_frames_does_no_harm():
 
 @pytest.mark.parametrize("kind", [VOTE_REQUEST, DISCOVER])
 def test_questions_that_are_played_back_get_no_answers(kind):
-    """An attacker plays back 250 frames a second, from a handover, or from a node that looked for
-    its cluster. Once, that stopped a third or more of all writes."""
+    """An attacker plays back 250 frames a second, from a leadership transfer, or from a node that
+    looked for its cluster. Once, that stopped a third or more of all writes."""
     cluster, heard = BenchCluster(5, seed=3), []
     world = cluster.world
     world.hear_all(lambda frame: heard.append(frame) if frame[1] == kind else None)

@@ -1,7 +1,8 @@
 """Gives all boards of a running cluster new firmware, one at a time. The cluster keeps working.
 
-The leader is updated last, after it has handed over to an updated board. So the leader changes only
-once. If we do not know which board is at which port, the first updated board becomes the leader.
+The leader is updated last, after it has transferred leadership to an updated board. So the leader
+changes only once. If we do not know which board is at which port, the first updated board becomes
+the leader.
 """
 
 from raftnow.host_ui.client.link import Link

@@ -24,7 +24,7 @@ WAIT_S = 10
 MUTANTS = Path(__file__).with_name("bugs.txt")
 # The broken node has its own copies of these packages.
 COPIED = ("raftnow.raft.", "raftnow.firmware.", "raftnow.tools.sim.", "raftnow.tools.demo.")
-SOON = {"election_min_ms": 150, "election_max_ms": 160}  # it stands for election before the others
+SOON = {"election_min_ms": 150, "election_max_ms": 160}  # it campaigns before the others
 
 
 @dataclass(frozen=True)
@@ -197,7 +197,7 @@ def _writes(scene):
 
 BUGS = {
     "double-vote": Bug(
-        "stands for election in a term in which it has voted for another node",
+        "campaigns in a term in which it has voted for another node",
         "one vote per term",
         ("stands in a term in which it has voted for another",),
         _leader_dies,

@@ -253,7 +253,7 @@ class Actions:
 
     @action("order transfer A")
     def transfer(self, target: int) -> bool:
-        """Tell the leader to hand over to A. Prints `refused` if that is not possible."""
+        """Tell the leader to transfer leadership to A. Prints `refused` if that is not possible."""
         return self._order(lambda raft: raft.transfer(target))
 
     @action("order ROLE A")

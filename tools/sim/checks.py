@@ -47,7 +47,7 @@ from raftnow.raft.message import (
     FIRST_CLIENT_ID,
     GRANTED,
     HELLO,
-    PRE,
+    PRE_VOTE,
     REJECTED,
     SHARED,
     SUCCESS,
@@ -115,7 +115,7 @@ class Checks(SafetyChecks):
         self._reads_before = 0  # reads of clients before this second
         self._second = 0
         self._said = Counter()  # (node, type, contents) of the frames sent in this second
-        self._handed_over = {}  # term -> node that a leader told to stand for election in it
+        self._handed_over = {}  # term -> node that a leader told to campaign in it
         self.answers = []
         self.told_index = 0  # the newest entry that any client knows to be committed
         self._seen = {me: _SeenNode() for me in world.nodes}
@@ -189,11 +189,11 @@ class Checks(SafetyChecks):
                 facts = (node.id, message.index, durable.last_index)
                 self.broken("durable before sent", what, *facts)
         elif kind == VOTE_REQUEST:
-            if not message.flags & PRE:
+            if not message.flags & PRE_VOTE:
                 self._votes(node, term, message.sender, message.sender)
             if message.flags & TRANSFER:
                 self._handed_over[term] = node.id
-        elif message.flags & (GRANTED | PRE) == GRANTED:
+        elif message.flags & (GRANTED | PRE_VOTE) == GRANTED:
             candidate = identity(message.dst, message.dst_incarnation)
             self._votes(node, term, message.sender, candidate)
 

@@ -358,7 +358,8 @@ class Faults:
             self._propose(me)
 
     def _hand_over(self):
-        """The leader hands over while its app writes. Often nobody hears it from then on."""
+        """The leader transfers leadership while its app writes. Often nobody hears it from then
+        on."""
         leader = self.world.leader()
         if leader is None:
             return

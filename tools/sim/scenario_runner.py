@@ -53,7 +53,7 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
 
 
 class _Events:
-    """What nodes did by themselves: stand for election, lead, step down, lose power in a write."""
+    """What nodes did by themselves: campaign, lead, step down, lose power in a write."""
 
     def __init__(self):
         self._lines = []
@@ -69,7 +69,7 @@ class _Events:
         self._before[node.id] = now
         if now == before:
             return
-        stands = "%d stands for term %d" % (node.id, now[1])
+        stands = "%d campaigns for term %d" % (node.id, now[1])
         if now[0] == CANDIDATE:
             self._lines.append(stands)
         elif now[0] == LEADER:
@@ -215,7 +215,7 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("run TIME")
     def run(self, ms):
-        """Let time pass. Prints which nodes stand for election, lead and step down."""
+        """Let time pass. Prints which nodes campaign, lead and step down."""
         self.world.run(ms)
 
     @form("until WORDS within TIME", "until WORDS")
@@ -258,7 +258,7 @@ class ScenarioRunner(ScenarioOutput):
     def timer(self, me, ms):
         """The node's election timer runs out after this time, unless something restarts it."""
 
-        self.world.touch(self._alive(me).id, lambda raft: raft.stand_in(int(ms)))
+        self.world.touch(self._alive(me).id, lambda raft: raft.set_election_timer(int(ms)))
 
     # Clients.
 
