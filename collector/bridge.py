@@ -141,9 +141,9 @@ class Collector:
             if number > subscriber.number:  # if not, it is a recording
                 subscriber.number = number
                 subscriber.address = address
-                self._obey(kind, datagram[protocol.CONTENT_AT : end], subscriber, now_ms)
+                self._handle(kind, datagram[protocol.CONTENT_AT : end], subscriber, now_ms)
 
-    def _obey(self, kind, said, subscriber, now_ms):
+    def _handle(self, kind, said, subscriber, now_ms):
         """Do what a valid datagram with the content `said` asks."""
         if kind == protocol.SEND:
             self._send(said, subscriber, now_ms)

@@ -3,31 +3,31 @@
 from raftnow.firmware import admin
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 
-ORDER_TEXTS = {
-    admin.ORDER_TRANSFER: "transfer leadership",
-    admin.ORDER_REMOVE: "remove the node",
-    admin.ORDER_PROMOTE: "make the node a voter",
-    admin.ORDER_DEMOTE: "make the node a learner",
-    admin.ORDER_MOVE: "move the cluster to that channel",
-    admin.ORDER_RUN: "have all nodes run that app",
-    admin.ORDER_FAILS: "take back an app that fails on most nodes",
-    admin.ORDER_PATCH: "have all nodes take that patch",
-    admin.ORDER_GATEWAY_REPORT: "note that the sender can be the MQTT gateway",
-    admin.ORDER_RESTART: "restart with that patch",
+ADMIN_TEXTS = {
+    admin.ADMIN_TRANSFER: "transfer leadership",
+    admin.ADMIN_REMOVE: "remove the node",
+    admin.ADMIN_PROMOTE: "make the node a voter",
+    admin.ADMIN_DEMOTE: "make the node a learner",
+    admin.ADMIN_MOVE: "move the cluster to that channel",
+    admin.ADMIN_RUN: "have all nodes run that app",
+    admin.ADMIN_FAILS: "take back an app that fails on most nodes",
+    admin.ADMIN_PATCH: "have all nodes take that patch",
+    admin.ADMIN_GATEWAY_REPORT: "note that the sender can be the MQTT gateway",
+    admin.ADMIN_RESTART: "restart with that patch",
 }
 
-# What the field `member` of each ORDER holds.
-ORDER_ARGUMENTS = {
-    admin.ORDER_TRANSFER: "node id",
-    admin.ORDER_REMOVE: "node id",
-    admin.ORDER_PROMOTE: "node id",
-    admin.ORDER_DEMOTE: "node id",
-    admin.ORDER_MOVE: "radio channel",
-    admin.ORDER_RUN: "app number",
-    admin.ORDER_FAILS: "app number",
-    admin.ORDER_PATCH: "patch number",
-    admin.ORDER_GATEWAY_REPORT: "the sender's gateway state",
-    admin.ORDER_RESTART: "patch number",
+# What the field `member` of each ADMIN_REQUEST holds.
+ADMIN_ARGUMENTS = {
+    admin.ADMIN_TRANSFER: "node id",
+    admin.ADMIN_REMOVE: "node id",
+    admin.ADMIN_PROMOTE: "node id",
+    admin.ADMIN_DEMOTE: "node id",
+    admin.ADMIN_MOVE: "radio channel",
+    admin.ADMIN_RUN: "app number",
+    admin.ADMIN_FAILS: "app number",
+    admin.ADMIN_PATCH: "patch number",
+    admin.ADMIN_GATEWAY_REPORT: "the sender's gateway state",
+    admin.ADMIN_RESTART: "patch number",
 }
 
 PART_TEXTS = {
@@ -45,7 +45,7 @@ PART_TEXTS = {
 # Every code that an OUTCOME frame can carry.
 RESULT_TEXTS = OUTCOME_TEXTS | {
     admin.NOT_A_VOTER: "rejected: that node is no voter that could take over",
-    admin.BAD_ORDER: "rejected: this firmware does not know the order",
+    admin.BAD_ADMIN_REQUEST: "rejected: this firmware does not know the admin request",
     admin.BAD_CHANGE: (
         "rejected: the node is not a member or already has that role, or there would be too many"
         " voters, or too few voters that are reachable: see 'raftnow status'"

@@ -64,14 +64,14 @@ class Faults:
     def __getattr__(self, name):
         return getattr(self._radio, name)
 
-    def obey(self, raft, message):
+    def inject(self, raft, message):
         """Begin the fault that the FAULT `message` asks for. Returns the outcome for the client (of
         raft.message)."""
         if len(message.data) < _HEAD:
-            return admin.BAD_ORDER
+            return admin.BAD_ADMIN_REQUEST
         amount, lasts_s = unpack_from("<HH", message.data)
         until_ms = self._clock_ms() + 1000 * min(lasts_s, LASTS_MAX_S)
-        what = message.order
+        what = message.operation
         if what == HEAL:
             self._mute = (0, 0)
             self._deaf.clear()
@@ -91,7 +91,7 @@ class Faults:
         elif what == TIME_OUT:
             raft.set_election_timer(amount)
         else:
-            return admin.BAD_ORDER
+            return admin.BAD_ADMIN_REQUEST
         return codes.ACCEPTED
 
     def _reboot(self):

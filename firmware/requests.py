@@ -1,4 +1,5 @@
-"""Answers the requests of clients: polls for the node's state, orders, and faults to inject."""
+"""Answers the requests of clients: polls for the node's state, admin requests, and faults to
+inject."""
 
 from raftnow.firmware import admin
 from raftnow.firmware.health import counts
@@ -7,11 +8,11 @@ from raftnow.raft import message as codes
 from raftnow.raft.core import Busy, NotLeader
 
 _CHANGES = {
-    admin.ORDER_REMOVE: codes.REMOVED,
-    admin.ORDER_PROMOTE: codes.VOTER,
-    admin.ORDER_DEMOTE: codes.LEARNER,
+    admin.ADMIN_REMOVE: codes.REMOVED,
+    admin.ADMIN_PROMOTE: codes.VOTER,
+    admin.ADMIN_DEMOTE: codes.LEARNER,
 }
-_ORDERS = range(admin.ORDER_REMOVE, admin.ORDER_GATEWAY_REPORT + 1)  # to the leader
+_LEADER_OPERATIONS = range(admin.ADMIN_REMOVE, admin.ADMIN_GATEWAY_REPORT + 1)  # to the leader
 
 
 class Requests:
@@ -51,46 +52,47 @@ class Requests:
         self._faults = faults
         self._store = store
         self._encode_counts = encode_counts
-        self._accepted = None  # the client whose order was accepted last, and that order's number
+        # the client whose admin request was accepted last, and that admin request's number
+        self._accepted = None
 
-    def on_order(self, message):
-        """Handle an ORDER or a FAULT. ACCEPTED means that the change has begun. If that answer gets
-        lost, the client asks again: the change does not begin twice."""
+    def on_admin_request(self, message):
+        """Handle an ADMIN_REQUEST or a FAULT. ACCEPTED means that the change has begun. If that
+        answer gets lost, the client asks again: the change does not begin twice."""
         asker = (message.src, message.incarnation, message.epoch, message.request)
-        code = codes.ACCEPTED if asker == self._accepted else self._obey(message)
+        code = codes.ACCEPTED if asker == self._accepted else self._handle(message)
         if message.src < codes.FIRST_CLIENT_ID:
-            return  # nodes expect no answer, and repeat the order if necessary
+            return  # nodes expect no answer, and repeat the admin request if necessary
         if code == codes.ACCEPTED:
             self._accepted = asker
         self._replica.proposals.send_outcome(asker, code, 0, 0)
 
-    def _obey(self, message):
+    def _handle(self, message):
         """Only the leader can change the cluster."""
         raft = self._replica.raft
         if message.type == codes.FAULT:
-            return admin.NO_FAULTS if self._faults is None else self._faults.obey(raft, message)
-        if message.order == admin.ORDER_TRANSFER:
+            return admin.NO_FAULTS if self._faults is None else self._faults.inject(raft, message)
+        if message.operation == admin.ADMIN_TRANSFER:
             try:
                 raft.transfer(message.member)
             except NotLeader:
                 return codes.NO_LEADER
             except ValueError:
                 return admin.NOT_A_VOTER
-        elif message.order == admin.ORDER_RESTART:
+        elif message.operation == admin.ADMIN_RESTART:
             self._apps.restart(message.member)
-        elif message.order not in _ORDERS:
-            return admin.BAD_ORDER
+        elif message.operation not in _LEADER_OPERATIONS:
+            return admin.BAD_ADMIN_REQUEST
         elif raft.role != codes.LEADER:
             return codes.NO_LEADER
         else:
             try:
-                if message.order in _CHANGES:
-                    membership.order(raft, message.member, _CHANGES[message.order])
-                elif message.order in (admin.ORDER_RUN, admin.ORDER_PATCH):
-                    self._apps.order(message.order, message.member)
-                elif message.order == admin.ORDER_FAILS:
+                if message.operation in _CHANGES:
+                    membership.change_role(raft, message.member, _CHANGES[message.operation])
+                elif message.operation in (admin.ADMIN_RUN, admin.ADMIN_PATCH):
+                    self._apps.activate(message.operation, message.member)
+                elif message.operation == admin.ADMIN_FAILS:
                     self._apps.note_failure(message.sender, message.member)
-                elif message.order == admin.ORDER_GATEWAY_REPORT:
+                elif message.operation == admin.ADMIN_GATEWAY_REPORT:
                     if self._gateway is not None:
                         self._gateway.on_report(message.src, message.member)
                 elif self._channels is None:
@@ -98,7 +100,7 @@ class Requests:
                 elif message.src < codes.FIRST_CLIENT_ID:
                     self._channels.move(message.member)
                 else:
-                    self._channels.order(message.member)
+                    self._channels.propose_move(message.member)
             except (membership.NotNow, Busy):
                 return admin.NOT_NOW
             except ValueError:

@@ -25,7 +25,7 @@ FILES = Path(__file__).with_name("web_ui")
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 COOKIE = "raftnow"
 PAGES_MAX = 16  # that look at the same time
-ORDER_MAX = 10_000  # bytes
+COMMAND_MAX = 10_000  # bytes
 REFRESH_S = 0.05
 GUESS_S = 1  # between two wrong passwords
 
@@ -115,7 +115,7 @@ class Server:
     async def _socket(self, request):
         if request.headers.get("Origin", "").partition("://")[2] != request.host:
             raise web.HTTPForbidden
-        browser = web.WebSocketResponse(max_msg_size=ORDER_MAX, heartbeat=10)
+        browser = web.WebSocketResponse(max_msg_size=COMMAND_MAX, heartbeat=10)
         await browser.prepare(request)
         if self._pages >= PAGES_MAX:
             text = b"Too many pages show this cluster: close one."
@@ -127,7 +127,7 @@ class Server:
         try:
             async for message in browser:
                 if message.type == WSMsgType.TEXT:
-                    obey(presenter, message.data)
+                    execute(presenter, message.data)
         finally:
             self._pages -= 1
             drawing.cancel()
@@ -151,10 +151,10 @@ def is_ours(host: str) -> bool:
     return name.lower() in ("localhost", own, own + ".local")
 
 
-def obey(presenter: Presenter, text: str) -> None:
+def execute(presenter: Presenter, text: str) -> None:
     """Do what a browser has sent, whatever that is."""
     with contextlib.suppress(AttributeError, TypeError, ValueError, RecursionError):
-        presenter.obey(json.loads(text, parse_constant=int))  # which takes no NaN
+        presenter.execute(json.loads(text, parse_constant=int))  # which takes no NaN
 
 
 def _same(told, secret):

@@ -213,7 +213,7 @@ def _has_acked_recently(raft: "Raft", who: int) -> bool:
     return raft.is_recently_active(who) and raft.followers[who].acked_seq > 0
 
 
-def order(raft: "Raft", member: int, role: int) -> int:
+def change_role(raft: "Raft", member: int, role: int) -> int:
     """Leader: give `member` (id) another role, as a person asks. Raises as `change`, and ValueError
     if it is no member or has that role already."""
     incarnation, present, chip = raft.configuration.find(member)
@@ -261,6 +261,6 @@ def _is_ready(raft: "Raft", who: int) -> bool:
 
 def _try(raft: "Raft", who: int, role: int) -> None:
     try:
-        order(raft, who & 0xFF, role)
+        change_role(raft, who & 0xFF, role)
     except ValueError:
         pass  # too few voters are heard now; the next heartbeat tries again

@@ -14,7 +14,7 @@ from random import Random
 
 from raftnow.firmware.gateway import entities, gateway
 from raftnow.firmware.storage import nvs
-from raftnow.raft.message import FORWARD, LEADER, ORDER
+from raftnow.raft.message import ADMIN_REQUEST, FORWARD, LEADER
 from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.boards.apps import pack
@@ -51,7 +51,7 @@ TIMERS = (
 PLANS = ((1, "no_router"), (3, "no_broker"), (3, "no_ping_answers"), (3, ""))
 _LONG_OUTAGE_MS = 75_000
 _OUTAGES_MS = {"stalled": 8000, "no_forwards": 15_000, "no_reports": 17_000, "isolated": 3000}
-_LOST_TYPES = {"no_forwards": bytes([FORWARD]), "no_reports": bytes([ORDER])}
+_LOST_TYPES = {"no_forwards": bytes([FORWARD]), "no_reports": bytes([ADMIN_REQUEST])}
 _PAUSE_MS = 4000  # before each outage
 _MILD_FAULTS = ("delay", "duplicates", "noise")
 _RECOVERY_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s

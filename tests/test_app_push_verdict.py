@@ -29,7 +29,7 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
         return Reading(0, node, 0, state=DONE, values=values)
 
     link = SimpleNamespace(
-        order=lambda *order: None,
+        admin_request=lambda *request: None,
         run=lambda *until: None,
         now_ms=lambda: 0,
         members=lambda: ROLES,

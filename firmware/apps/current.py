@@ -9,7 +9,7 @@ has all pieces (firmware.apps.deploy). The runner of apps reads `runs`, and repo
                                          app before
 
 A patch (firmware.apps.patches) arrives in the same way. A node uses it after its next restart.
-A client orders that for one node after another.
+A client requests that for one node after another.
 """
 
 from struct import pack
@@ -64,7 +64,7 @@ class AppManager:
         patch = numbers.get(nvs.PATCH)
         self._patch = abs(patch)  # the patch for the next start
         self._is_on_trial = patch > 0 and patch != numbers.get(nvs.GOOD_PATCH)
-        self._restart_ms = 0  # when to restart for a patch, 0: no restart was ordered
+        self._restart_ms = 0  # when to restart for a patch, 0: no restart was requested
         self._restart_with = 0  # number of that patch, which this node must have first
 
     def tick(self, now_ms):
@@ -180,24 +180,24 @@ class AppManager:
             if raft.role == codes.LEADER:
                 self.note_failure(raft.identity, self.runs)
             elif raft.leader != codes.NOBODY:
-                order = raft.outbox.add(codes.ORDER, raft.leader, raft.term)
-                order.request = 0
-                order.order = admin.ORDER_FAILS
-                order.member = self.runs
+                message = raft.outbox.add(codes.ADMIN_REQUEST, raft.leader, raft.term)
+                message.request = 0
+                message.operation = admin.ADMIN_FAILS
+                message.member = self.runs
         return self._report_ms
 
     # The leader's part.
 
-    def order(self, order, number):
+    def activate(self, operation, number):
         """Leader: make all nodes run app `number`, or use that patch. Raises Busy, also if
         this node does not have it: then perhaps no node has it any more."""
         if not self.deployment().holds(number):
             raise Busy()
         raft = self._replica.raft
         shared = raft.sessions.shared
-        if order == admin.ORDER_RUN and number != shared[APP]:
+        if operation == admin.ADMIN_RUN and number != shared[APP]:
             raft.share(with_field(with_field(shared, PREVIOUS_APP, shared[APP]), APP, number))
-        elif order == admin.ORDER_PATCH and number != shared[PATCH]:
+        elif operation == admin.ADMIN_PATCH and number != shared[PATCH]:
             raft.share(with_field(shared, PATCH, number))
 
     def note_failure(self, who, number):

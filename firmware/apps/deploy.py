@@ -1,13 +1,13 @@
 """Gets an app to all nodes by radio, in pieces.
 
 The client (`raftnow app push`) broadcasts each piece once. Then it asks the nodes which pieces they
-miss, and repeats those. At last it orders the leader to run the app on all nodes
+miss, and repeats those. At last it asks the leader to run the app on all nodes
 (firmware.apps.current). A node that was off meanwhile asks the other nodes for the pieces:
 
     client                 node                   node that was off          node
      | ------ PIECE -------> |                     | -- POLL for a piece ----> |
      | --- POLL: missing? -> |                     | <------ PIECE ----------- |  for all
-     | ---- ORDER: run ----> |  leader
+     | ---- ADMIN_RUN -----> |  leader
 
 A node accepts only pieces of the app that it wants. Only a client can make it want another one.
 This module is loaded when it is first needed.
@@ -134,7 +134,7 @@ class Deployment:
         """Delete apps that are not needed any more.
 
         These stay: the one that runs, those that the cluster may run or return to, and the one that
-        was wanted last, as its client may not have ordered it yet. All stay while this node does
+        was wanted last, as its client may not have requested it yet. All stay while this node does
         not know what the cluster runs."""
         if not self._raft.is_current():
             return

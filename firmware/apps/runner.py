@@ -239,7 +239,7 @@ class Runner:
         self._is_retired = True
 
     def is_replaced(self) -> bool:
-        """True once the node has to run another app. It stays True if this app is ordered again
+        """True once the node has to run another app. It stays True if this app is requested again
         while it is being stopped: the next Runner then starts it afresh."""
         if self._apps.runs != self._number:
             self.retire()

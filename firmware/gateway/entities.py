@@ -16,7 +16,7 @@ import json
 from binascii import unhexlify
 
 from raftnow.firmware.config_values import is_decimal
-from raftnow.firmware.gateway.mqtt import OBEY, SEE, WANTED_MAX, MqttClient
+from raftnow.firmware.gateway.mqtt import COMMAND_OPTIONS, STATE_OPTIONS, WANTED_MAX, MqttClient
 from raftnow.raft import message as codes
 from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_place, set_command
 from raftnow.raft.message import const
@@ -88,8 +88,8 @@ class BrokerConnection:
             return
         if not self.is_online:
             self.is_online = True
-            filters = {self._base + "+/+": SEE, _BIRTH: SEE}
-            filters[self._base + "database/+/set"] = OBEY
+            filters = {self._base + "+/+": STATE_OPTIONS, _BIRTH: STATE_OPTIONS}
+            filters[self._base + "database/+/set"] = COMMAND_OPTIONS
             client.subscribe(filters)
             client.publish(self._base + "online", "online")
             options = {"icon": "mdi:crown"}
@@ -156,7 +156,7 @@ class BrokerConnection:
             self._needs_resync = False
             self._resync_ms = now_ms + _RESYNC_MS
             self._told, self._health, self._index = {}, {}, None
-            self._client.subscribe({self._base + "+/+": SEE})
+            self._client.subscribe({self._base + "+/+": STATE_OPTIONS})
 
     def _publish_value(self, key: int | str, value: int | str | None) -> None:
         topic = "%sdatabase/%s" % (self._base, level(key))

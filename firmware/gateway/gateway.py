@@ -6,7 +6,7 @@ one if the node is silent, or cannot serve:
 
     leader                                 node 3
     "3 serves", by an entry of the log --> joins the router's network, connects to the broker
-                                       <-- ORDER_GATEWAY_REPORT, each second: how that goes
+                                       <-- ADMIN_GATEWAY_REPORT, each second: how that goes
 
 A node that joins a router's network hears no other nodes for some seconds. So the leader does not
 name itself, unless it is alone, and a voter that the majority needs breaks off its search before
@@ -263,10 +263,12 @@ class Gateway:
         if raft.role == codes.LEADER:
             self.on_report(raft.me, word)
         elif raft.leader != codes.NOBODY:
-            order = self._replica.for_update().outbox.add(codes.ORDER, raft.leader, raft.term)
-            order.request = 0
-            order.order = admin.ORDER_GATEWAY_REPORT
-            order.member = word
+            message = self._replica.for_update().outbox.add(
+                codes.ADMIN_REQUEST, raft.leader, raft.term
+            )
+            message.request = 0
+            message.operation = admin.ADMIN_GATEWAY_REPORT
+            message.member = word
 
     def _say(self, kind, number=0):
         word = kind | number << 8

@@ -26,8 +26,8 @@ _CONNECT, _CONNACK, _PUBLISH, _PUBACK = const(0x10), const(0x20), const(0x30), c
 _SUBSCRIBE, _PINGREQ, _PINGRESP, _DISCONNECT = const(0x82), const(0xC0), const(0xD0), const(0xE0)
 
 # Options of a subscription, both without our own messages.
-SEE = const(0x04)  # at most once, and first what the broker has kept
-OBEY = const(0x25)  # at least once, and only new messages
+STATE_OPTIONS = const(0x04)  # at most once, and first what the broker has kept
+COMMAND_OPTIONS = const(0x25)  # at least once, and only new messages
 
 
 class Refused(Exception):
@@ -121,7 +121,7 @@ class MqttClient:
         self._say(_PUBLISH | is_kept, _text(topic) + b"\0" + text.encode())
 
     def subscribe(self, options):
-        """`options`: {filter: SEE or OBEY}."""
+        """`options`: {filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
         body = b"\0\1\0"
         for topic in options:
             body += _text(topic) + bytes([options[topic]])

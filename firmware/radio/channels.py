@@ -280,19 +280,19 @@ class Channels:
                 except (Busy, ValueError):
                     pass
                 return
-            order = raft.outbox.add(codes.ORDER, raft.leader, raft.term)
-            order.request = 0
-            order.order = admin.ORDER_MOVE
-            order.member = self._called_to
+            message = raft.outbox.add(codes.ADMIN_REQUEST, raft.leader, raft.term)
+            message.request = 0
+            message.operation = admin.ADMIN_MOVE
+            message.member = self._called_to
 
     def move(self, channel):
-        """Leader: move the cluster to `channel`, as a node asks for it. Raises as `order`, and
-        Busy if the cluster has moved less than _PAUSE_MS ago."""
+        """Leader: move the cluster to `channel`, as a node asks for it. Raises as `propose_move`,
+        and Busy if the cluster has moved less than _PAUSE_MS ago."""
         if self._next or self._raft.now_ms - self._moved_ms < _PAUSE_MS:
             raise Busy()
-        self.order(channel)
+        self.propose_move(channel)
 
-    def order(self, channel):
+    def propose_move(self, channel):
         """Leader: move the cluster to `channel`. Raises raft.core.Busy; ValueError if there is no
         such channel."""
         if not 1 <= channel <= CHANNELS:

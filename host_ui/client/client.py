@@ -10,7 +10,7 @@ It draws a random id from 0xE0 to 0xFE, and a random incarnation. If it hears an
 the same id, it draws a new one.
 
 requests.py   one command or read, and its outcome
-commands.py   sends changes and orders until their outcome is known
+commands.py   sends changes and admin requests until their outcome is known
 reads.py      reads from nodes, and chooses which one to poll next
 """
 
@@ -19,8 +19,8 @@ from dataclasses import dataclass
 
 from raftnow.collector import protocol
 from raftnow.firmware import faults
-from raftnow.firmware.admin import DATABASE, ORDER_PATCH, ORDER_RESTART, ORDER_RUN
-from raftnow.firmware.admin_names import ORDER_TEXTS
+from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, DATABASE
+from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.firmware.apps.app_files import FREE_IN_PIECE
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.database import CHANGES, Place, Value, command_text
@@ -205,16 +205,16 @@ class Client:
         number, so it is applied only once. Raises ValueError if it is too late for that."""
         self._commands.retry(command, node, now_ms)
 
-    def order(self, node: int, order: int, target: int, now_ms: int) -> Command:
-        """Send `order` (one of ORDER_TEXTS) to the leader `node`; return the Command. `target`: the
-        node, channel or number of an app that it is about.
+    def admin_request(self, node: int, operation: int, target: int, now_ms: int) -> Command:
+        """Send `operation` (one of ADMIN_TEXTS) to the leader `node`; return the Command. `target`:
+        the node, channel or number of an app that it is about.
 
         Raises ValueError if a number is out of range.
         """
-        if order not in (ORDER_RUN, ORDER_PATCH, ORDER_RESTART):
+        if operation not in (ADMIN_RUN, ADMIN_PATCH, ADMIN_RESTART):
             check_node(target)
-        words = "%s: %d" % (ORDER_TEXTS[order], target)
-        return self._start(node, now_ms, words, target=target, order=order)
+        words = "%s: %d" % (ADMIN_TEXTS[operation], target)
+        return self._start(node, now_ms, words, target=target, operation=operation)
 
     def piece(self, app: int, image: bytes, offset: int, now_ms: int) -> int:
         """Send all nodes the next part of an app: as much of `image` after `offset` as fits
@@ -244,7 +244,7 @@ class Client:
         Raises ValueError if a number is out of range.
         """
         data = faults.body(amount, lasts_s, members)
-        return self._start(node, now_ms, words or FAULT_TEXTS[what], order=what, fault=data)
+        return self._start(node, now_ms, words or FAULT_TEXTS[what], operation=what, fault=data)
 
     def read(
         self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = DATABASE

@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 
-from raftnow.firmware.admin import ORDER_PROMOTE, ORDER_REMOVE, ORDER_TRANSFER
+from raftnow.firmware.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_TRANSFER
 from raftnow.firmware.faults import (
     DEAFEN,
     HEAL,
@@ -50,7 +50,7 @@ KINDS = {
 }
 # The fault that a node causes: its kind.
 FAULT_TEXTS = {what: kind for kind, (_, what) in reversed(KINDS.items()) if what is not None}
-ORDERS = {"transfer": ORDER_TRANSFER, "add": ORDER_PROMOTE, "remove": ORDER_REMOVE}
+ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": ADMIN_REMOVE}
 POWER = ("kill", "start")
 LASTING = ("mute", "deafen", "cut", "partition")
 TIMED = ("pause", "time-out")  # these take milliseconds
@@ -203,11 +203,14 @@ class FaultInjector:
             for node in fault.nodes:
                 getattr(self._power, kind)(node, *lasts)
             return []
-        if kind in ORDERS:
+        if kind in ADMIN_OPERATIONS:
             if self.client.leader is None:
                 raise FaultError("%s: this needs a leader, and none is heard" % kind)
             leader = self.client.leader[1]
-            return [self.client.order(leader, ORDERS[kind], b, now_ms) for b in fault.nodes]
+            return [
+                self.client.admin_request(leader, ADMIN_OPERATIONS[kind], b, now_ms)
+                for b in fault.nodes
+            ]
         lasts_s = fault.lasts_s or LASTS_S  # the frame has this field for every fault
         return [
             self.client.fault(

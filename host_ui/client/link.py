@@ -14,12 +14,12 @@ import time
 
 from raftnow.collector import protocol
 from raftnow.firmware.admin import (
+    ADMIN_MOVE,
+    ADMIN_PATCH,
+    ADMIN_RUN,
+    ADMIN_TRANSFER,
     DATABASE,
     MEMBERS,
-    ORDER_MOVE,
-    ORDER_PATCH,
-    ORDER_RUN,
-    ORDER_TRANSFER,
 )
 from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
 from raftnow.host_ui.client.cluster import Cluster, ClusterError
@@ -398,25 +398,27 @@ class Link:
         if leader == target:
             return
         self._check_member(target)
-        command = self.client.order(leader, ORDER_TRANSFER, target, self.now_ms())
+        command = self.client.admin_request(leader, ADMIN_TRANSFER, target, self.now_ms())
         self.run(lambda: command.state == REFUSED or self.leader() == target, timeout_s)
         self.client.finished()
         if self.leader() != target:
             why = "node %d did not take over within %g s" % (target, timeout_s)
             raise LinkError(command.text if command.state == REFUSED else why)
 
-    def order(self, order, target, timeout_s):
-        """Send `order` (of firmware.admin) to the leader, and wait until it has begun.
+    def admin_request(self, operation, target, timeout_s):
+        """Send `operation` (of firmware.admin) to the leader, and wait until it has begun.
         `target`: the node, channel or number of an app that it is about.
 
         Raises LinkError if the leader refuses, or does not answer in `timeout_s`; ValueError for a
         wrong id.
         """
-        if order not in (ORDER_MOVE, ORDER_RUN, ORDER_PATCH):
+        if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_PATCH):
             self._check_member(target)
 
         def do(leader):
-            return self._end(self.client.order(leader, order, target, self.now_ms()), timeout_s)
+            return self._end(
+                self.client.admin_request(leader, operation, target, self.now_ms()), timeout_s
+            )
 
         command = self._at_leader(do, timeout_s)
         if command.state != DONE:

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from raftnow.firmware.admin import DATABASE, NOT_NOW
-from raftnow.firmware.admin_names import ORDER_TEXTS
+from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
 
 SENT = "sent"
@@ -24,12 +24,13 @@ def check_node(node: int) -> None:
 
 @dataclass(slots=True, eq=False)
 class Command:
-    """One change, order or fault. `state` and the fields after it change until it has `finished`.
+    """One change, admin request or fault. `state` and the fields after it change until it has
+    `finished`.
 
-    `words` say what it does. A change has `data`, a command of the state machine. An order is one
-    of ORDER_TEXTS, about `target`, a node, channel or app, and is done when the leader accepts
-    it. A fault is done when its node accepts it. `node` is the node that was asked last; None:
-    there was no leader yet.
+    `words` say what it does. A change has `data`, a command of the state machine. An admin request
+    is one of ADMIN_TEXTS, about `target`, a node, channel or app, and is done when the leader
+    accepts it. A fault is done when its node accepts it. `node` is the node that was asked last;
+    None: there was no leader yet.
     """
 
     request: int
@@ -44,8 +45,9 @@ class Command:
     elapsed_ms: int = 0
     reason: str = ""
     due_ms: int = 0
-    order: int = 0
-    fault: bytes | None = None  # the data of a FAULT; `order` is then its kind (firmware.faults)
+    operation: int = 0
+    # the data of a FAULT; `operation` is then its kind (firmware.faults)
+    fault: bytes | None = None
     code: int = 0  # of the last outcome
     session: int = 0  # the session that it belongs to; 0: none yet
     sequence: int = 0  # its number in that session
@@ -60,9 +62,9 @@ class Command:
         return self.state in _FINAL
 
     @property
-    def is_order(self) -> bool:
+    def is_admin_request(self) -> bool:
         """True if a node carries it out, and it does not go into the log."""
-        return self.order > 0 or self.fault is not None
+        return self.operation > 0 or self.fault is not None
 
     @property
     def may_pass(self) -> bool:
@@ -75,7 +77,7 @@ class Command:
         """One sentence for the user."""
         if self.node is None and self.state == SENT:
             return "waiting for a leader"
-        if self.state == SENT and not self.is_order and not self.session:
+        if self.state == SENT and not self.is_admin_request and not self.session:
             return "waiting for node %d to open a session" % self.node
         if self.state == SENT:
             return "sent to node %d, waiting for its answer" % self.node
@@ -83,8 +85,8 @@ class Command:
             return "in the leader's log as entry %d of term %d" % (self.log_index, self.log_term)
         if self.fault is not None:
             return "node %d: %s" % (self.node, "done" if self.state == DONE else self.reason)
-        if self.state == DONE and self.order:
-            return "node %d begins to %s" % (self.node, ORDER_TEXTS[self.order])
+        if self.state == DONE and self.operation:
+            return "node %d begins to %s" % (self.node, ADMIN_TEXTS[self.operation])
         if self.state == DONE:
             return "committed as entry %d in %d ms" % (self.log_index, self.elapsed_ms)
         return self.reason

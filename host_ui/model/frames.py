@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from raftnow.firmware.admin_names import ORDER_TEXTS, PART_TEXTS, RESULT_TEXTS
+from raftnow.firmware.admin_names import ADMIN_TEXTS, PART_TEXTS, RESULT_TEXTS
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.client.database import entry_text
 from raftnow.host_ui.model.filter import Filter
@@ -10,6 +10,7 @@ from raftnow.host_ui.model.recording import Note
 from raftnow.host_ui.model.timeline import History
 from raftnow.raft.message import (
     ACK,
+    ADMIN_REQUEST,
     APPEND,
     CATCH_UP,
     EVERYONE,
@@ -17,7 +18,6 @@ from raftnow.raft.message import (
     GRANTED,
     HELLO,
     NOBODY,
-    ORDER,
     OUTCOME,
     PRE_VOTE,
     SNAPSHOT,
@@ -150,8 +150,8 @@ def explained(heard: HeardFrame) -> Iterator[tuple[str, str, str]]:
 
 def _said(message, name):
     value = getattr(message, name)
-    if name == "order" and message.type == ORDER:
-        return "%d  %s" % (value, ORDER_TEXTS.get(value, "unknown request"))
+    if name == "operation" and message.type == ADMIN_REQUEST:
+        return "%d  %s" % (value, ADMIN_TEXTS.get(value, "unknown request"))
     if name == "part":
         return "%d  %s" % (value, PART_TEXTS.get(value, "unknown part"))
     if name == "type":

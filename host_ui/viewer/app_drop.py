@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from raftnow.firmware.admin import APP_STATUS, ORDER_RUN
+from raftnow.firmware.admin import ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
@@ -47,5 +47,5 @@ class AppDrop:
         if push.problem:
             self._say(f"nothing has changed: {push.problem}")
         else:
-            self._link.client.order(leader, ORDER_RUN, self._number, now_ms)
+            self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
             self._look_ms = now_ms + RUNS_MS

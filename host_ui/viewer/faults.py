@@ -83,9 +83,9 @@ class Faults(Banner):
         if self.node is None:
             self._window.complain("Choose a node first: click it, or press its number.")
         elif self._actions:
-            self.order(self._offers()[name][1])
+            self.inject(self._offers()[name][1])
 
-    def order(self, words: str) -> None:
+    def inject(self, words: str) -> None:
         """Cause the fault in `words`, written as on the command line."""
         try:
             self._do(parse(words))

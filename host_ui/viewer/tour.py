@@ -26,8 +26,8 @@ class Step:
 class Tour:
     """Goes through STEPS. `model`: the state of the cluster.
 
-    `write(node, value)` changes the database through a node (None: any). `faults` has order("kill
-    3"), order("start 3"), part(groups of nodes) and heal(); None: the user has to do it. `moral`
+    `write(node, value)` changes the database through a node (None: any). `faults` has inject("kill
+    3"), inject("start 3"), part(groups of nodes) and heal(); None: the user has to do it. `moral`
     explains what has happened. `step` is None at the end.
     """
 
@@ -139,7 +139,7 @@ class Tour:
             f"Right-click node {leader} and choose Kill. Which node will lead next?",
             lambda: self._is_replaced(leader, term) and not self._speaks(leader),
             f"Kill node {leader}",
-            lambda faults: faults.order(f"kill {leader}"),
+            lambda faults: faults.inject(f"kill {leader}"),
         )
         yield (
             f"The others no longer heard node {leader}. One of them asked for votes, and now node"
@@ -155,7 +155,7 @@ class Tour:
             "Right-click the dead node and choose Start again.",
             lambda: not dead.silent and dead.role == FOLLOWER and self._has_all(dead),
             f"Start node {dead.node_id}",
-            lambda faults: faults.order(f"start {dead.node_id}"),
+            lambda faults: faults.inject(f"start {dead.node_id}"),
         )
         yield "It heard the new leader, follows it, and got all changes that it had missed."
 

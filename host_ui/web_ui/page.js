@@ -1,4 +1,4 @@
-// Wires the page: view states come from a source and are drawn, what a person does is ordered there.
+// Wires the page: view states come from a source and are drawn, what a person does is sent there.
 
 import { compile } from "./compile.js";
 import { packed, unpacked } from "./links.js";
@@ -14,7 +14,7 @@ let chosen = null; // the node that a person has chosen
 let viewState = null; // the last one
 let isHeld = false; // the moment, by a finger
 
-const order = (...words) => source.order(...words);
+const sendCommand = (...words) => source.sendCommand(...words);
 
 // The beginning.
 
@@ -51,8 +51,8 @@ async function about(told) {
   $("cluster").hidden = false;
   document.title = told.name ? `${told.name} · raftnow` : "raftnow";
   $("tabs").hidden = !told.examples;
-  ring ??= new TopologyView($("ring"), order, choose);
-  wall ??= new Wall($("tiles"), $("choices"), order, told.name);
+  ring ??= new TopologyView($("ring"), sendCommand, choose);
+  wall ??= new Wall($("tiles"), $("choices"), sendCommand, told.name);
   if (told.examples && !$("example").length) await teach(told);
   turn();
 }
@@ -86,7 +86,7 @@ function showError(why) {
 
 function event(ms, kind, text) {
   const at = make("button", { textContent: `${(ms / 1000).toFixed(1)} s`, title: "Show this moment" });
-  at.onclick = () => order("go", ms);
+  at.onclick = () => sendCommand("go", ms);
   return make("li", { className: kind }, at, " ", text);
 }
 
@@ -119,13 +119,13 @@ function showChosen({ nodes, groups, time }) {
   const seen = nodes.find((node) => node.node_id === chosen);
   const facts = [seen?.node_id, seen?.offers, seen?.word, seen?.term, seen?.complaint, groups.length, time.live];
   renew($("chosen"), facts, () => {
-    const heal = make("button", { textContent: "End all faults", onclick: () => order("fault", "heal") });
+    const heal = make("button", { textContent: "End all faults", onclick: () => sendCommand("fault", "heal") });
     const healing = groups.length && time.live ? [heal] : [];
     const hint = nodes.some((node) => node.offers.length) ? "Choose a node: kill it, split it off…" : "";
     if (!seen) return [make("span", { textContent: hint }), ...healing];
     const what = [`Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.complaint];
     const buttons = seen.offers.map(([textContent, words]) =>
-      make("button", { textContent, onclick: () => order("fault", words) }),
+      make("button", { textContent, onclick: () => sendCommand("fault", words) }),
     );
     return [make("span", { textContent: what.filter(Boolean).join(" · ") }), ...buttons, ...healing];
   });
@@ -144,13 +144,13 @@ function showTime(time) {
   set($("moment"), { ariaValueText: time.live ? "now" : `${((time.last_ms - time.at_ms) / 1000).toFixed(1)} s ago` });
 }
 
-$("toggle").onclick = () => order("toggle");
-$("live").onclick = () => order("live");
-$("slower").onclick = () => order("speed", -1);
-$("faster").onclick = () => order("speed", 1);
+$("toggle").onclick = () => sendCommand("toggle");
+$("live").onclick = () => sendCommand("live");
+$("slower").onclick = () => sendCommand("speed", -1);
+$("faster").onclick = () => sendCommand("speed", 1);
 $("moment").onpointerdown = () => (isHeld = true);
 $("moment").onpointerup = $("moment").onpointercancel = () => (isHeld = false);
-$("moment").oninput = () => order("go", $("moment").valueAsNumber);
+$("moment").oninput = () => sendCommand("go", $("moment").valueAsNumber);
 
 // Values.
 
@@ -172,7 +172,7 @@ function showPlaces(places) {
 
 $("change").onsubmit = (event) => {
   event.preventDefault();
-  order("set", $("place").value, $("value").value);
+  sendCommand("set", $("place").value, $("value").value);
 };
 
 // Apps and lessons: in this browser only. A real cluster takes none from a page.
@@ -197,7 +197,7 @@ async function teach({ examples, lessons }) {
     // The simulated nodes run CPython, which accepts more than a board does.
     const app = text.value;
     const [mpy, said] = await compile("app.py", app, ["-O0", "-s", "app.py"]);
-    if (mpy) order("run", app);
+    if (mpy) sendCommand("run", app);
     else {
       const line = said.match(/, line \d+/)?.[0] ?? "";
       $("printed").textContent = `app.py${line}: ${said.trim().split("\n").pop()}`;
@@ -211,14 +211,14 @@ async function teach({ examples, lessons }) {
   };
   $("lesson-list").append(
     ...Object.entries(lessons).map(([name, textContent]) =>
-      make("li", {}, make("button", { textContent, onclick: () => order("lesson", name) })),
+      make("li", {}, make("button", { textContent, onclick: () => sendCommand("lesson", name) })),
     ),
   );
   if (asked.has("app")) {
     text.value = await unpacked(asked.get("app"));
     $("stranger").hidden = false;
     choosePanel("app");
-  } else if (asked.has("lesson")) order("lesson", asked.get("lesson"));
+  } else if (asked.has("lesson")) sendCommand("lesson", asked.get("lesson"));
 }
 
 /** A new line begins where the last one did: there are few spaces on a phone. */
@@ -239,13 +239,13 @@ function showLesson(lesson) {
   set($("lesson-text"), { textContent: lesson.answer + lesson.text });
   $("yes").hidden = $("no").hidden = !lesson.asks;
   $("following").hidden = lesson.asks || !lesson.following;
-  $("following").onclick = () => order("lesson", lesson.following);
+  $("following").onclick = () => sendCommand("lesson", lesson.following);
   if (isNew) $("yes").focus(); // on a phone, it is far away
 }
 
-$("yes").onclick = () => order("guess", "Yes");
-$("no").onclick = () => order("guess", "No");
-$("leave").onclick = () => order("live");
+$("yes").onclick = () => sendCommand("guess", "Yes");
+$("no").onclick = () => sendCommand("guess", "No");
+$("leave").onclick = () => sendCommand("live");
 
 // What is seen of the page.
 

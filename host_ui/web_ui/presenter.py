@@ -1,4 +1,5 @@
-"""What one page shows of a cluster, and what it orders: both are plain data, for JSON."""
+"""What one page shows of a cluster, and the commands that it sends: both are plain data, for
+JSON."""
 
 from collections.abc import Callable, Sequence
 
@@ -143,12 +144,12 @@ class Presenter:
         notices, self._notices = self._notices, []
         return notices
 
-    # Orders.
+    # Commands.
 
-    def obey(self, order: Sequence) -> None:
+    def execute(self, command: Sequence) -> None:
         """Do what a person wants: the name of one of the functions below, and its arguments. What
         cannot be is said in the next view state."""
-        name, *how = order
+        name, *how = command
         try:
             getattr(self, "do_" + name)(*how)
             self._link.flush()

@@ -1,8 +1,8 @@
-// Where view states come from, and orders go. Both kinds call
+// Where view states come from, and commands go. Both kinds call
 //   listener.about(facts), listener.viewState(viewState)   what host_ui/web_ui/presenter.py makes
 //   listener.loaded(bytes)                         as long as it is on its way
 //   listener.gone(why)                             nothing comes any more; it goes on by itself if it can
-// and have order(name, ...how), which is done to the cluster.
+// and have sendCommand(name, ...how), which is done to the cluster.
 
 const SILENT_MS = 2500;
 const AGAIN_MS = 1000;
@@ -44,8 +44,8 @@ export class Demo {
     this.begin();
   }
 
-  order(...order) {
-    this.worker.postMessage(order);
+  sendCommand(...command) {
+    this.worker.postMessage(command);
   }
 }
 
@@ -82,7 +82,7 @@ export class Cluster {
     setTimeout(() => this.begin(), AGAIN_MS);
   }
 
-  order(...order) {
-    if (this.socket.readyState === WebSocket.OPEN) this.socket.send(JSON.stringify(order));
+  sendCommand(...command) {
+    if (this.socket.readyState === WebSocket.OPEN) this.socket.send(JSON.stringify(command));
   }
 }

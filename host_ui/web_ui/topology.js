@@ -48,11 +48,11 @@ function mark(sign) {
   return draw("path", { d: SIGNS[sign], class: `mark ${sign.replace(" ", "-")}` });
 }
 
-/** Draws into `root`; `order` as a source has it; `choose(id)`: a person has chosen that node. */
+/** Draws into `root`; `sendCommand` as a source has it; `choose(id)`: a person has chosen that node. */
 export class TopologyView {
-  constructor(root, order, choose) {
+  constructor(root, sendCommand, choose) {
     this.root = root;
-    this.order = order;
+    this.sendCommand = sendCommand;
     this.choose = choose;
     this.air = draw("svg", { "aria-hidden": true });
     root.append(this.air);
@@ -86,7 +86,7 @@ export class TopologyView {
 
   node(seen) {
     if (!this.nodes.has(seen.node_id)) {
-      const node = new NodeView(seen.node_id, this.order, this.choose);
+      const node = new NodeView(seen.node_id, this.sendCommand, this.choose);
       this.nodes.set(seen.node_id, node);
       // In their order, for whoever goes through them with a key.
       const next = [...this.nodes.keys()].filter((id) => id > seen.node_id).sort((a, b) => a - b)[0];
@@ -160,9 +160,9 @@ export class TopologyView {
 }
 
 class NodeView {
-  constructor(id, order, choose) {
+  constructor(id, sendCommand, choose) {
     this.id = id;
-    this.order = order;
+    this.sendCommand = sendCommand;
     const svg = draw("svg", { viewBox: "-1.2 -1.2 2.4 2.4", "aria-hidden": true });
     this.shape = draw("path", { d: SHAPES.plain });
     svg.append(this.shape);
@@ -198,7 +198,7 @@ class NodeView {
     }
     for (const part of seen.parts) {
       if (!this.parts.has(part.pin)) {
-        const fresh = PARTS[part.kind](part, (value) => this.order("turn", this.id, part.pin, value), this.id);
+        const fresh = PARTS[part.kind](part, (value) => this.sendCommand("turn", this.id, part.pin, value), this.id);
         this.parts.set(part.pin, { kind: part.kind, ...fresh });
         this.row.append(fresh.root);
         if (fresh.knob) this.knobs.append(fresh.knob);

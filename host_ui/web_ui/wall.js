@@ -7,10 +7,10 @@ const KINDS = ["switch", "number", "text"];
 const ON_OFF = { 1: "0", 0: "1", on: "off", off: "on" };
 const SAID_MS = 4000;
 
-/** `tiles`, `choices`: elements; `order` as a source has it; `name`: of the cluster. */
+/** `tiles`, `choices`: elements; `sendCommand` as a source has it; `name`: of the cluster. */
 export class Wall {
-  constructor(tiles, choices, order, name) {
-    Object.assign(this, { tiles, choices, order });
+  constructor(tiles, choices, sendCommand, name) {
+    Object.assign(this, { tiles, choices, sendCommand });
     this.key = `wall ${name}`;
     this.chosen = JSON.parse(localStorage.getItem(this.key) ?? "{}"); // place: {kind, name}
     this.shown = new Map();
@@ -66,7 +66,7 @@ export class Wall {
     // Until somebody has chosen, all that there is.
     const seen = (there.length ? there : places).map(([place, value]) => {
       const { kind = usual(value), name = "" } = this.chosen[place] ?? {};
-      const [tile, show] = TILES[kind](name || place, (wanted) => this.order("set", place, wanted));
+      const [tile, show] = TILES[kind](name || place, (wanted) => this.sendCommand("set", place, wanted));
       this.shown.set(place, show);
       show(value);
       return tile;

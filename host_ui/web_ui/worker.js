@@ -10,7 +10,7 @@ from raftnow.tools.demo.browser_demo import BrowserDemo
 BrowserDemo()
 `);
 postMessage({ about: demo.about() });
-onmessage = ({ data }) => demo.obey(JSON.stringify(data));
+onmessage = ({ data }) => demo.execute(JSON.stringify(data));
 
 function turn() {
   const viewState = demo.turn();

@@ -43,7 +43,7 @@ def shoot(path: pathlib.Path) -> None:
         wait(lit, "all lamps")
         pause(2500)
         words = "Node %d, the leader, loses its power." % leader
-        window.faults.order("kill %d" % leader)
+        window.faults.inject("kill %d" % leader)
         pause(2000)
         wait(lambda: model.leader() not in (None, leader), "the next leader")
         words = "Node %d leads now. The other lamps have stayed on." % model.leader()

@@ -109,7 +109,7 @@ def write(window, place, value):
 def a_leader_dies(window):
     """Switch off the leader, wait for the next one, and write again."""
     leader = window.model.leader()
-    window.faults.order(f"kill {leader}")
+    window.faults.inject(f"kill {leader}")
     wait(lambda: window.model.leader() not in (None, leader), "the next leader")
     write(window, 0, 7)
 
@@ -118,7 +118,7 @@ def the_radio_is_cut(window):
     """Switch the node on again, then cut the radio, with the leader in the smaller group."""
     model = window.model
     dead = next(node_id for node_id, node in model.nodes.items() if window.topology.is_gone(node))
-    window.faults.order(f"start {dead}")
+    window.faults.inject(f"start {dead}")
     wait(lambda: model.nodes[dead].role_name == "follower", "the dead node")
     leader = model.leader()
     few = [leader, next(node_id for node_id in model.node_ids() if node_id != leader)]

@@ -35,9 +35,9 @@ def protocol_tables():
         made[name] = _fields(wire.FIELDS[kind]) if wire.FIELDS[kind] else "No fixed fields.\n"
         if _tail(kind):
             made[name] += "\n%s.\n" % _tail(kind).capitalize()
-    texts, arguments = admin_names.ORDER_TEXTS, admin_names.ORDER_ARGUMENTS
-    orders = [(code, text, arguments[code]) for code, text in texts.items()]
-    made["orders"] = markdown(("order", "what it asks for", "member"), orders)
+    texts, arguments = admin_names.ADMIN_TEXTS, admin_names.ADMIN_ARGUMENTS
+    operations = [(code, text, arguments[code]) for code, text in texts.items()]
+    made["operations"] = markdown(("operation", "what it asks for", "member"), operations)
     made["parts"] = markdown(("part", "content"), admin_names.PART_TEXTS.items())
     made["refusals"] = markdown(("reason", "text"), sorted(protocol.REFUSED_TEXTS.items()))
     return made

@@ -68,14 +68,14 @@ class AirProcess:
                 self._receive()
             self._deliver()
             if 0 in readable:
-                is_there = self._obey()
+                is_there = self._handle()
         for pid in self._watched:
             try:
                 os.kill(pid, signal.SIGKILL)
             except ProcessLookupError:
                 pass
 
-    def _obey(self):
+    def _handle(self):
         """Carry out the calls on standard input; False if it is closed."""
         chunk = os.read(0, 65536)
         *lines, self._input = (self._input + chunk).split(b"\n")

@@ -15,7 +15,7 @@ from random import Random
 from threading import Timer
 
 from raftnow.firmware.admin import GATEWAY_STATUS
-from raftnow.firmware.gateway.mqtt import SEE, MqttClient, Stream
+from raftnow.firmware.gateway.mqtt import STATE_OPTIONS, MqttClient, Stream
 from raftnow.host_ui.client.database import commands_of, parsed_command
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import APPEND, COMMITTED, STALE
@@ -93,7 +93,7 @@ class Person(MqttClient):
         self._number = 0
         self.told = {} if told is None else told
         self.until(self.has_space)
-        self.subscribe({self._base + "#": SEE, "homeassistant/#": SEE})
+        self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
 
     @staticmethod
     def _now_ms():

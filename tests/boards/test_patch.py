@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftnow.firmware.admin import ORDER_PATCH
+from raftnow.firmware.admin import ADMIN_PATCH
 from raftnow.firmware.apps import patches
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, patch
@@ -67,12 +67,12 @@ def test_a_mistake_is_reported_with_its_line(root):
 
 def test_no_board_uses_a_patch_that_was_taken_back(monkeypatch):
     """A user presses Ctrl-C before any board has restarted, and then takes the change back."""
-    orders = []
+    sent = []
     link = SimpleNamespace(
         present=lambda: [1, 2],
-        order=lambda *order: orders.append(order[:2]),
+        admin_request=lambda *request: sent.append(request[:2]),
         wait_leader=lambda timeout_s: 1,
     )
     monkeypatch.setattr(patch, "look", lambda link, node: patch.Firmware(0, HASHES))
     patch.update(link, print)
-    assert orders == [(ORDER_PATCH, 0)]
+    assert sent == [(ADMIN_PATCH, 0)]

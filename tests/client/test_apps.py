@@ -4,14 +4,14 @@ import pytest
 
 from raftnow.collector import protocol
 from raftnow.firmware import metadata
-from raftnow.firmware.admin import APP_STATUS, ORDER_PATCH, ORDER_RUN
+from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RUN, APP_STATUS
 from raftnow.firmware.apps import app_files
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.database import set_command
-from raftnow.raft.message import COMMITTED, ORDER, PIECE, POLL, STALE, STATUS
+from raftnow.raft.message import ADMIN_REQUEST, COMMITTED, PIECE, POLL, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_store import MemoryFiles
 from raftnow.tools.sim.rng import Rng
@@ -70,26 +70,28 @@ class Workshop(Testbed):
     def push(self, image):
         return Push(self.client, number_of(image), image, list(self.nodes))
 
-    def order(self, image, order=ORDER_RUN):
-        """The order that follows a push, as a generator: it yields True at the end."""
+    def activate(self, image, operation=ADMIN_RUN):
+        """The admin request that follows a push, as a generator: it yields True at the end."""
         while True:
             command = None
             if self.leader():
                 leader = self.leader().number
-                command = self.client.order(leader, order, number_of(image), self.now_ms)
+                command = self.client.admin_request(
+                    leader, operation, number_of(image), self.now_ms
+                )
             while command and not command.finished:
                 yield False
             if command and command.state == DONE:
                 yield True
             yield False
 
-    def pushes(self, image, order=ORDER_RUN):
-        """A push and the order that follows, as `order`."""
+    def pushes(self, image, operation=ADMIN_RUN):
+        """A push and the admin request that follows, as `activate`."""
         push = self.push(image)
         while not push.step(self.now_ms):
             yield False
         assert not push.problem
-        yield from self.order(image, order)
+        yield from self.activate(image, operation)
 
     def apps(self):
         return {node.driver.apps.runs for node in self.on()}
@@ -155,8 +157,8 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
     shares = [AppStatus.read(one.data).share(SIZE) for one in told]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
-    order = shop.order(image)
-    assert shop.run(2000, lambda: next(order))
+    activation = shop.activate(image)
+    assert shop.run(2000, lambda: next(activation))
     assert shop.run(500, lambda: shop.apps() == {number_of(image)})
     assert shop.now_ms - began_ms < 10_000
 
@@ -226,8 +228,8 @@ def test_a_node_that_was_off_gets_it_from_the_others(workshop):
     push = shop.push(image)
     assert shop.run(20_000, lambda: push.step(shop.now_ms))
     assert sorted(push.holds) == [3, 4, 5] and sorted(push.silent) == [1, 2]
-    order = shop.order(image)
-    assert shop.run(2000, lambda: next(order))
+    activation = shop.activate(image)
+    assert shop.run(2000, lambda: next(activation))
     shop.frames.clear()
     shop.boot(1, 2)
     assert shop.run(20_000, lambda: shop.apps() == {number_of(image)})
@@ -269,15 +271,15 @@ def test_recorded_pieces_and_strangers_bring_no_app(workshop):
     assert shop.apps() == {number_of(new)}
 
 
-def test_a_patch_arrives_like_an_app_and_recorded_orders_change_nothing(workshop):
+def test_a_patch_arrives_like_an_app_and_recorded_admin_requests_change_nothing(workshop):
     shop = workshop(n=3)
     shop[3].off()
     for letter in b"ab":
         image = image_of(bytes([letter]), 500)
         push = shop.push(image)
         assert shop.run(20_000, lambda push=push: push.step(shop.now_ms))
-        order = shop.order(image, ORDER_PATCH)
-        assert shop.run(2000, lambda order=order: next(order))
+        activation = shop.activate(image, ADMIN_PATCH)
+        assert shop.run(2000, lambda activation=activation: next(activation))
     shop.boot(3)
 
     def patches():
@@ -285,7 +287,7 @@ def test_a_patch_arrives_like_an_app_and_recorded_orders_change_nothing(workshop
 
     assert shop.run(20_000, lambda: patches() == {number_of(image)}), "one node was off at first"
     assert shop.apps() == {0}
-    recorded = [frame for frame in shop.from_client if frame[1] == ORDER]
+    recorded = [frame for frame in shop.from_client if frame[1] == ADMIN_REQUEST]
     assert len(recorded) >= 2
     for node in shop.on():
         node.radio.heard.extend(recorded)
@@ -373,7 +375,7 @@ def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
     """One after the other. A complete app stays until its client has started it."""
     shop = workshop(n=3, loss=0.05)
     images = [image_of(b"a"), image_of(b"b")]
-    waiting = [shop.pushes(image) for image in images] + [shop.pushes(image_of(b"c"), ORDER_PATCH)]
+    waiting = [shop.pushes(image) for image in images] + [shop.pushes(image_of(b"c"), ADMIN_PATCH)]
 
     def are_done():
         waiting[:] = [one for one in waiting if not next(one)]
@@ -438,13 +440,13 @@ def test_a_push_says_which_flash_is_full(workshop):
 
 
 def test_a_node_restarts_with_the_patch_that_it_was_told(workshop):
-    """The order may arrive before the patch."""
+    """The admin request may arrive before the patch."""
     shop = workshop(n=3)
     image = image_of(b"a", 500)
     shop[1].driver.apps.restart(number_of(image))
     shop.run(1000)
     assert not shop.done
-    push = shop.pushes(image, ORDER_PATCH)
+    push = shop.pushes(image, ADMIN_PATCH)
     assert shop.run(9000, lambda: next(push))
     assert shop.run(1000, lambda: shop.done)
     assert shop.done[0] == (1, "to take patch %d" % number_of(image))

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware.admin import DATABASE, ORDER_TRANSFER
+from raftnow.firmware.admin import ADMIN_TRANSFER, DATABASE
 from raftnow.firmware.membership.peers import echo, find_echo
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client import database, requests
@@ -187,14 +187,15 @@ def test_a_command_is_repeated_until_its_outcome_arrives():
 
 
 def test_a_command_that_no_node_accepted_is_certainly_rejected():
-    """A command before there is a session, and an order before the HELLO."""
+    """A command before there is a session, and an admin request before the HELLO."""
     one = client()
-    command, order = one.set(3, 0, 1, 0), one.order(4, ORDER_TRANSFER, 5, 0)
+    command, admin_request = one.set(3, 0, 1, 0), one.admin_request(4, ADMIN_TRANSFER, 5, 0)
     one._introduced(3, 1, 10)
-    late = one.order(3, ORDER_TRANSFER, 4, 10)
+    late = one.admin_request(3, ADMIN_TRANSFER, 4, 10)
     one.tick(5010)
     assert (
-        command.state == order.state == requests.REFUSED and "nothing was changed" in command.text
+        command.state == admin_request.state == requests.REFUSED
+        and "nothing was changed" in command.text
     )
     assert late.state == requests.UNSURE
 
@@ -374,16 +375,16 @@ def test_a_number_out_of_range_is_explained_and_not_sent(node, place, value, wor
 
 
 def test_if_another_client_has_our_id_we_draw_a_new_one():
-    """A command goes on in its session. The outcome of an order stays unknown."""
+    """A command goes on in its session. The outcome of an admin request stays unknown."""
     one, node = client(), FakeNode(3)
     opened(one, node)
     before = one.id
     command = one.set(3, 0, 1, 0)
-    order = one.order(3, ORDER_TRANSFER, 4, 0)
+    admin_request = one.admin_request(3, ADMIN_TRANSFER, 4, 0)
     other = FakeNode(before, incarnation=one.codec.incarnation ^ 1)
     one.datagram(other.says(POLL, 1, request=1, offset=0), 10)
     assert one.id != before
-    assert order.state == requests.UNSURE and command.state == requests.SENT
+    assert admin_request.state == requests.UNSURE and command.state == requests.SENT
     one.datagram(outcome(node, one, command, COMMITTED, 9, 4), 20)
     assert command.state == requests.DONE
 

@@ -78,7 +78,7 @@ def test_an_impossible_fault_is_explained(text, why):
         parse(text)
 
 
-class Orders:
+class RecordingClient:
     """Replaces a Client: notes the faults that nodes get."""
 
     def __init__(self):
@@ -92,7 +92,7 @@ class Orders:
 
 
 def test_in_a_partition_each_node_ignores_the_other_groups():
-    client = Orders()
+    client = RecordingClient()
     FaultInjector(client).do(parse("partition 1 2 | 3 4"), 0)
     what = KINDS["deafen"][1]
     assert client.faults == [
@@ -104,20 +104,20 @@ def test_in_a_partition_each_node_ignores_the_other_groups():
 
 
 def test_partition_also_separates_a_named_node_that_is_silent():
-    client = Orders()
+    client = RecordingClient()
     FaultInjector(client).do(parse("partition 1 2 / 3 4 5"), 0)
     assert client.faults[0] == (1, KINDS["deafen"][1], 100, (3, 4, 5))
 
 
 @pytest.mark.parametrize("text", ["partition 1 2 / 3 4", "cut 1 to 2", "deafen 2 30%"])
 def test_requests_are_named_after_the_fault_that_the_user_asked_for(text):
-    assert set(FaultInjector(Orders()).do(parse(text), 0)) == {text}
+    assert set(FaultInjector(RecordingClient()).do(parse(text), 0)) == {text}
 
 
 def test_a_client_cannot_switch_real_boards_off():
     for text, why in (("kill 3", "simulated nodes"), ("transfer 3", "needs a leader")):
         with pytest.raises(FaultError, match=why):
-            FaultInjector(Orders()).do(parse(text), 0)
+            FaultInjector(RecordingClient()).do(parse(text), 0)
 
 
 # A client that causes a fault, and is switched off at once.

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware.admin import ORDER_REMOVE
+from raftnow.firmware.admin import ADMIN_REMOVE
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import HeardFrame
@@ -95,7 +95,7 @@ def test_a_refused_change(cluster):
 
 def test_a_node_that_does_not_exist_is_named(cluster):
     with cluster.link() as link:
-        for ask in (lambda: link.order(ORDER_REMOVE, 9, 5), lambda: link.transfer(9, 5)):
+        for ask in (lambda: link.admin_request(ADMIN_REMOVE, 9, 5), lambda: link.transfer(9, 5)):
             with pytest.raises(LinkError, match="there is no node 9 here, only 1, 2, 3, 4, 5"):
                 ask()
 

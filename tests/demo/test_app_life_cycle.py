@@ -4,7 +4,7 @@ import gc
 
 import pytest
 
-from raftnow.firmware.admin import ORDER_RUN
+from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import FREE_IN_PIECE
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.apps import AppStatus
@@ -39,7 +39,7 @@ def push(world, name, source):
             leader, lambda _, p=piece: apps.deployment().on_piece(told(PIECE, FIRST_CLIENT_ID, **p))
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
-    world.touch(leader, lambda _: apps.order(ORDER_RUN, app.number))
+    world.touch(leader, lambda _: apps.activate(ADMIN_RUN, app.number))
 
 
 def reports(world):

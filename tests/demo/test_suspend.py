@@ -33,7 +33,7 @@ def test_demo_carries_on_after_a_suspension(monkeypatch, suspended_ms, monotonic
     run(1500)
     before_ms, first = demo._link.now_ms(), demo._link.leader()
     assert first is not None
-    demo.obey(json.dumps(["fault", "kill %d" % first]))
+    demo.execute(json.dumps(["fault", "kill %d" % first]))
     command = demo._link.client.set(None, "lamp", 1, before_ms)
     run(2000)
     assert demo._link.now_ms() - before_ms == pytest.approx(2000, abs=200)

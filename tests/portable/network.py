@@ -7,7 +7,7 @@ from raftnow.raft.acks import reply_if_due
 from raftnow.raft.auth import KeyRing
 from raftnow.raft.core import Raft
 from raftnow.raft.database import Database, delete_command, set_command
-from raftnow.raft.membership import Configuration, change, order
+from raftnow.raft.membership import Configuration, change, change_role
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -272,9 +272,9 @@ class Table:
         self.beat(leader)
         assert self[me].configuration.holds(name(me))
 
-    def order(self, leader, member, role):
+    def change_role(self, leader, member, role):
         """The leader is told to, and all hear of it."""
-        index = order(self[leader], member, role)
+        index = change_role(self[leader], member, role)
         self.flush(leader)
         self.spread(leader)
         return index

@@ -5,7 +5,7 @@ from raftnow.firmware.radio.channels import Channels
 from raftnow.raft.core import Raft
 from raftnow.raft.database import Database, set_command
 from raftnow.raft.membership import Configuration
-from raftnow.raft.message import ANNOUNCE, DISCOVER, LEARNER, NOBODY, ORDER, VOTER
+from raftnow.raft.message import ADMIN_REQUEST, ANNOUNCE, DISCOVER, LEARNER, NOBODY, VOTER
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import Codec
@@ -49,9 +49,9 @@ class ChannelNode:
                     codec = self.codec
                     return echo(told(kind, 1, epoch=codec.epoch, seq=codec.clock(self.now)))
 
-    def orders(self):
+    def requested_channels(self):
         """The channels that the leader hears of."""
-        return {member for kind, _, member in self.run(500) if kind == ORDER}
+        return {member for kind, _, member in self.run(500) if kind == ADMIN_REQUEST}
 
     def announce(self, channel, data, index=0, src=2):
         self.said += 1
@@ -113,7 +113,7 @@ def test_a_node_tells_the_leader_where_a_collector_is():
     node.run(2)
     assert node.channel == 1
     node.raft.leader = 2
-    assert node.orders() == {6}
+    assert node.requested_channels() == {6}
 
 
 def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
@@ -122,7 +122,7 @@ def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
         node.run(1000 * channel)
         node.announce(channel, node.visit(), src=NOBODY)
         node.raft.leader = 2
-        assert node.orders() == {channel}
+        assert node.requested_channels() == {channel}
         node.raft.leader = NOBODY
         node.codec.renew(node.now)
 

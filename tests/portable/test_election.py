@@ -66,8 +66,8 @@ def test_a_vote_of_an_older_term_does_not_count():
     assert table[1].role == LEADER
 
 
-def test_an_order_to_take_over_counts_in_its_own_term_only():
-    """Thesis 3.10. The same node leads again: played back, its old order would depose it."""
+def test_a_timeout_now_counts_in_its_own_term_only():
+    """Thesis 3.10. The same node leads again: played back, its old TimeoutNow would depose it."""
     table = led()
     table[1].become_follower(1, NOBODY)
     table.elect(1)
@@ -257,16 +257,16 @@ def test_only_another_voter_can_take_over():
         assert "voter" in str(raises(ValueError, table[1].transfer, target))
 
 
-def test_an_old_order_to_take_over_does_nothing():
+def test_an_old_timeout_now_does_nothing():
     """Played back in a later term, TimeoutNow must not start an election."""
     table = led()
     table[1].transfer(3)
     table.tick(0, [1])
-    order = [f for f in table.frames if f[1] == 3][-1][2]
+    timeout_now = [f for f in table.frames if f[1] == 3][-1][2]
     table.settle()
     table.elect(2)
     term = table[3].term
-    table.hand(3, order)
+    table.hand(3, timeout_now)
     assert table[3].role == FOLLOWER and table[3].term == term
 
 

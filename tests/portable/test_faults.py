@@ -1,6 +1,6 @@
 """A client can inject faults. They do what they should, and end by themselves."""
 
-from raftnow.firmware.admin import BAD_ORDER, NO_FAULTS
+from raftnow.firmware.admin import BAD_ADMIN_REQUEST, NO_FAULTS
 from raftnow.firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
 from raftnow.raft.message import ACCEPTED, FAULT, LEADER, NO_LEADER, OUTCOME, POLL, STATUS
 from tests.portable.network import raises
@@ -18,8 +18,8 @@ class FaultyTestbed(Testbed):
             self.introduce(me)
 
     def inject(self, dst, what, amount=0, lasts_s=2, members=()):
-        """Order a fault at node `dst`; returns the code of the outcome."""
-        self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), order=what)
+        """Inject a fault at node `dst`; returns the code of the outcome."""
+        self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), operation=what)
         self.run(3)
         return self.client_receives(OUTCOME)[-1].code
 
@@ -114,7 +114,7 @@ def test_a_node_answers_before_it_pauses_or_restarts():
 def test_a_recorded_fault_does_nothing():
     testbed = FaultyTestbed()
     me = testbed.leader().number
-    recorded = testbed.client_sends(FAULT, me, 1, body(100, 1), order=MUTE)
+    recorded = testbed.client_sends(FAULT, me, 1, body(100, 1), operation=MUTE)
     testbed.run(1500)
     testbed[me].radio.heard.append(recorded)
     assert sent(testbed, me, 200) > 0
@@ -124,10 +124,10 @@ def test_a_recorded_fault_does_nothing():
 def test_an_invalid_fault_is_refused():
     testbed = FaultyTestbed()
     me = testbed.leader().number
-    assert testbed.inject(me, 99) == BAD_ORDER
-    testbed.client_sends(FAULT, me, 1, b"\1", order=MUTE)
+    assert testbed.inject(me, 99) == BAD_ADMIN_REQUEST
+    testbed.client_sends(FAULT, me, 1, b"\1", operation=MUTE)
     testbed.run(3)
-    assert [m.code for m in testbed.client_receives(OUTCOME)] == [BAD_ORDER]
+    assert [m.code for m in testbed.client_receives(OUTCOME)] == [BAD_ADMIN_REQUEST]
     for wrong in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, *wrong)
     testbed[me].driver.requests._faults = None

@@ -391,7 +391,7 @@ def test_removed_node_loses_its_entity():
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
     house.until(lambda: config in house.broker.kept)
     house.kill(number)
-    house.at_leader(membership.order, number, REMOVED)
+    house.at_leader(membership.change_role, number, REMOVED)
     house.run(3000)
     assert config not in house.broker.kept and house.told("node/%d" % number) is None
 

@@ -4,7 +4,7 @@ The leader's clock and the followers' are the table's, so every moment is exact 
 """
 
 from raftnow.raft.database import set_command
-from raftnow.raft.membership import order
+from raftnow.raft.membership import change_role
 from raftnow.raft.message import (
     ACK,
     COMMITTED,
@@ -170,7 +170,7 @@ def test_an_answer_to_an_old_term_promises_nothing():
 # What ends it.
 
 
-def test_it_is_void_from_before_the_order_to_take_over():
+def test_it_is_void_from_before_timeout_now():
     """Rule 5; etcd-io/raft #99: the successor campaigns at once, whatever was promised."""
     table = led()
     hear(table, answers(table, heartbeat(table), 2, 3))
@@ -180,7 +180,7 @@ def test_it_is_void_from_before_the_order_to_take_over():
 
 
 def test_it_stays_void_for_the_rest_of_the_term_when_the_transfer_is_given_up():
-    """The order may still be on its way, and counts in this term."""
+    """The TimeoutNow may still be on its way, and counts in this term."""
     table = led()
     table.cut = {(1, 3), (3, 1)}
     table[1].transfer(3)
@@ -206,7 +206,7 @@ def test_it_is_void_when_the_members_change_until_later_heartbeats_are_answered(
     hear(table, answers(table, before, 2, 3))
     assert table[1].has_lease()
     late = answers(table, before, 4)
-    order(table[1], 4, REMOVED)
+    change_role(table[1], 4, REMOVED)
     assert not table[1].has_lease()
     hear(table, late)
     assert not table[1].has_lease()
@@ -218,7 +218,7 @@ def test_it_is_void_when_the_members_change_until_later_heartbeats_are_answered(
 def test_a_leader_that_is_being_removed_does_not_count_itself():
     """Thesis 4.2.2: node 2 alone has promised, of the three voters that there are from now on."""
     table = led(4)
-    order(table[1], 1, REMOVED)
+    change_role(table[1], 1, REMOVED)
     hear(table, answers(table, heartbeat(table), 2))
     assert table[1].role == LEADER and not table[1].has_lease()
 

@@ -3,7 +3,7 @@
 from raftnow.raft import member_timers, membership
 from raftnow.raft.core import Busy
 from raftnow.raft.database import set_command
-from raftnow.raft.membership import Configuration, NotNow, change, decode, order
+from raftnow.raft.membership import Configuration, NotNow, change, change_role, decode
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -51,7 +51,7 @@ def test_it_counts_from_when_it_is_appended():
     """Thesis 4.1: 'a server always uses the latest configuration in its log', committed or not."""
     table = led()
     table.join(1, 4)
-    order(table[1], 4, VOTER)
+    change_role(table[1], 4, VOTER)
     assert (
         table[1].configuration.majority == 3
         and table[1].configuration_index == table[1].log.last_index
@@ -71,7 +71,7 @@ def test_it_is_taken_back_with_its_entry():
     """Thesis 4.1: a server falls back to the configuration before when the entry is deleted."""
     table = led(5)
     table.isolate(1, 2)
-    order(table[1], 5, REMOVED)
+    change_role(table[1], 5, REMOVED)
     table.flush(1)
     table.tick(0, [1])
     table.settle()
@@ -91,11 +91,11 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
     and removes 3; then 1 must not lead with 1, 2 or 3 alone."""
     table = led(4)
     table.isolate(1)
-    order(table[1], 4, REMOVED)
+    change_role(table[1], 4, REMOVED)
     table.flush(1)
     assert table[1].configuration.voters == (name(1), name(2), name(3))
     table.elect(2)
-    table.order(2, 3, REMOVED)
+    table.change_role(2, 3, REMOVED)
     assert table[2].commit_index == table[2].configuration_index
     table.isolate(1, 3)  # a majority of what 1 believes in
     table.tick(LONG_MS, [1])
@@ -109,20 +109,20 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
 def test_one_change_at_a_time():
     """Thesis 4.1: the next begins only when the one before is committed."""
     table = led(5)
-    index = order(table[1], 5, REMOVED)
-    raises(NotNow, order, table[1], 4, REMOVED)
-    raises(NotNow, order, table[1], 4, LEARNER)
+    index = change_role(table[1], 5, REMOVED)
+    raises(NotNow, change_role, table[1], 4, REMOVED)
+    raises(NotNow, change_role, table[1], 4, LEARNER)
     table.flush(1)
     table.spread(1)
     assert table[1].commit_index == index
-    order(table[1], 4, REMOVED)
+    change_role(table[1], 4, REMOVED)
 
 
 def test_no_change_while_leadership_is_handed_over():
     """Its successor could not catch up with a log that grows (thesis 3.10)."""
     table = led()
     table[1].transfer(3)
-    raises(NotNow, order, table[1], 2, LEARNER)
+    raises(NotNow, change_role, table[1], 2, LEARNER)
     raises(Busy, table[1].propose, b"")
 
 
@@ -142,9 +142,9 @@ def test_a_change_that_leaves_no_majority_that_is_heard_is_refused():
     table.isolate(2)
     table.beat(1, 8)
     assert table[1].role == LEADER and table[1].is_recently_active(name(3))
-    assert "reachable" in str(raises(ValueError, order, table[1], 3, REMOVED))
+    assert "reachable" in str(raises(ValueError, change_role, table[1], 3, REMOVED))
     assert table[1].role == LEADER and table[1].configuration_index == 1
-    table.order(1, 2, REMOVED)
+    table.change_role(1, 2, REMOVED)
     assert roles(table, 3)[1] == (2, REMOVED), "the one that is silent may go"
 
 
@@ -155,7 +155,7 @@ def test_a_node_that_never_answered_this_leader_is_not_heard():
     table[2].commit_index = table[2].log.last_index  # as if it had heard acks, and then
     for who in table[2].followers:
         assert table[2].is_recently_active(who) and table[2].followers[who].acked_seq == 0
-    raises(ValueError, order, table[2], 1, LEARNER)
+    raises(ValueError, change_role, table[2], 1, LEARNER)
 
 
 def test_an_ack_that_waited_shows_nothing_of_now():
@@ -177,17 +177,17 @@ def test_an_ack_that_waited_shows_nothing_of_now():
     for frame in acks:
         table.hand(1, frame)
     assert acks and not table[1].is_recently_active(name(3))
-    raises(ValueError, order, table[1], 2, LEARNER)
+    raises(ValueError, change_role, table[1], 2, LEARNER)
 
 
-def test_an_order_that_cannot_be_or_changes_nothing_is_refused():
+def test_an_admin_request_that_cannot_be_or_changes_nothing_is_refused():
     table = led()
     for member, role in ((9, VOTER), (9, REMOVED), (2, VOTER)):
-        assert "node %d" % member in str(raises(ValueError, order, table[1], member, role))
-    table.order(1, 3, REMOVED)
-    raises(ValueError, order, table[1], 3, VOTER)
+        assert "node %d" % member in str(raises(ValueError, change_role, table[1], member, role))
+    table.change_role(1, 3, REMOVED)
+    raises(ValueError, change_role, table[1], 3, VOTER)
     for role in (REMOVED, LEARNER):
-        raises(ValueError, order, led(1)[1], 1, role)
+        raises(ValueError, change_role, led(1)[1], 1, role)
 
 
 # Learners.
@@ -214,7 +214,7 @@ def test_a_learner_gives_its_vote_for_it_may_be_a_voter_without_knowing():
     table = led()
     table.join(1, 4)
     table.isolate(4)
-    table.order(1, 4, VOTER)
+    table.change_role(1, 4, VOTER)
     assert table[4].configuration.learners == (name(4),)
     assert table[2].configuration.majority == 3
     table.isolate(1)
@@ -241,7 +241,7 @@ def test_a_leader_whose_removal_is_committed_steps_down_and_hands_over():
     table.cut = {(1, 2)}
     table.write(1, set_command(0, 1))  # node 3 has most
     table.cut = {(2, 1)}
-    index = order(table[1], 1, REMOVED)
+    index = change_role(table[1], 1, REMOVED)
     table.flush(1)
     table.cut = set()
     table.tick(0, [1])
@@ -253,10 +253,11 @@ def test_a_leader_whose_removal_is_committed_steps_down_and_hands_over():
 
 
 def test_a_removed_leader_repeats_that_its_successor_is_to_take_over():
-    """The order is one frame, and may be lost. If nobody takes over in time, the leader goes."""
+    """The TimeoutNow is one frame, and may be lost. If nobody takes over in time, the leader
+    goes."""
     for lost, takes_over in ((2, True), (99, False)):
         table = led(3)
-        order(table[1], 1, REMOVED)
+        change_role(table[1], 1, REMOVED)
         for _ in range(20):
             table.tick(20, [1])
             for me in (2, 3):
@@ -276,7 +277,7 @@ def test_a_candidate_that_is_no_voter_does_not_count_itself():
     table = led(3)
     table.isolate(3)
     table.cut |= {(2, 1)}
-    order(table[1], 1, REMOVED)
+    change_role(table[1], 1, REMOVED)
     table.flush(1)
     table.tick(0, [1])
     table.settle()
@@ -296,7 +297,7 @@ def test_a_node_whose_removal_is_committed_does_not_campaign():
     """Nor does a learner."""
     for role in (REMOVED, LEARNER):
         table = led(3)
-        table.order(1, 3, role)
+        table.change_role(1, 3, role)
         table.beat(1)
         assert table[3].commit_index >= table[3].configuration_index
         table.now_ms += LONG_MS
@@ -311,7 +312,7 @@ def test_a_node_whose_removal_is_committed_does_not_campaign():
 def test_the_answers_of_others_have_no_say_and_neither_has_their_term():
     """Rule 1: a removed node must not depose a leader. It is asked who it is."""
     table = led()
-    table.order(1, 3, REMOVED)
+    table.change_role(1, 3, REMOVED)
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
         for src, incarnation in ((3, 1), (9, 1), (2, 2), (2, 0)):
             table[1].stranger = NOBODY
@@ -501,7 +502,7 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     table[1].transfer(2)
     table.beat(1, 1)
     table.beat(2, 1)
-    table.order(2, 3, LEARNER)  # an even number of voters: a ready learner would be promoted
+    table.change_role(2, 3, LEARNER)  # an even number of voters: a ready learner would be promoted
     table.beat(2, 4)
     assert name(4) in table[2].configuration.learners
 

@@ -139,7 +139,7 @@ class Testbed:
 
     `frames`: (number, frame) of everything that was sent; `cut`: (from, to) pairs of nodes that do
     not hear each other; `drop(message, to)` returns True if node `to` is not to hear that;
-    `done`: pauses and restarts that somebody ordered."""
+    `done`: pauses and restarts that somebody requested."""
 
     __test__ = False  # pytest takes each class whose name begins with Test for one of tests
 

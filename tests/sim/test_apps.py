@@ -3,7 +3,7 @@ one."""
 
 import pytest
 
-from raftnow.firmware.admin import ORDER_RUN
+from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.raft.core import Busy
 from raftnow.tools.boards import apps
 from raftnow.tools.sim.world import World
@@ -44,12 +44,12 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
         assert node.modules() == {"house": MAIN.encode(), "rooms": ROOMS.encode()}
 
 
-def test_a_leader_does_not_order_an_app_that_it_does_not_have():
+def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
     """Else all nodes would wait for pieces that perhaps no node has."""
     world = led(2)
     apps = world.nodes[world.leader()].driver.apps
     with pytest.raises(Busy):
-        apps.order(ORDER_RUN, 7)
+        apps.activate(ADMIN_RUN, 7)
 
 
 def test_an_app_that_fails_on_most_nodes_is_replaced_by_the_previous_one():

@@ -1,5 +1,5 @@
-"""Simulated nodes change their channel on an order, or follow a router; nobody else can move
-them."""
+"""Simulated nodes change their channel on an admin request, or follow a router; nobody else can
+move them."""
 
 import os
 
@@ -75,7 +75,7 @@ def all_on(world, channel, limit_ms):
 
 def move(world, channel):
     leader = world.nodes[world.leader()]
-    world.touch(leader.id, lambda raft: leader.driver.channels.order(channel))
+    world.touch(leader.id, lambda raft: leader.driver.channels.propose_move(channel))
 
 
 def write(world):
@@ -83,7 +83,7 @@ def write(world):
     assert world.run_until_true(lambda: asked.code is not None, 4000) and asked.code == COMMITTED
 
 
-def test_an_order_moves_all_nodes_and_the_leader_stays():
+def test_an_admin_request_moves_all_nodes_and_the_leader_stays():
     for seed in range(5):
         world = led(seed)
         term = world.nodes[world.leader()].raft.term

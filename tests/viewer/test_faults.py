@@ -139,16 +139,16 @@ def test_the_menu_of_a_node_has_five_actions_and_kill_crosses_it_out(window, qtb
     qtbot.waitUntil(lambda: not window.topology.is_gone(node))
 
 
-@pytest.mark.parametrize("is_ordered", [True, False])
+@pytest.mark.parametrize("is_injected", [True, False])
 @pytest.mark.slow
-def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, is_ordered):
+def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, is_injected):
     window.actions_by_name["tour"].trigger()
     before = None
     while before != (now := places(window)):  # until the nodes do not move any more
         before = now
         qtbot.wait(500)
-    if is_ordered:
-        window.faults.order("kill 1")
+    if is_injected:
+        window.faults.inject("kill 1")
     cluster.kill(1)
     seen = []
 

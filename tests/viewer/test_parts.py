@@ -78,7 +78,7 @@ def test_a_node_measures_the_value_of_a_slider(window, qtbot):
 
 
 def test_nodes_without_power_have_no_parts_and_a_key_slows_time(window, qtbot):
-    window.faults.order("kill 1")
+    window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(places(window)) == 12)
     window.actions_by_name["still"].trigger()
     qtbot.waitUntil(lambda: "time is stopped" in window.state.text())

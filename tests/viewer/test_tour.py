@@ -13,7 +13,7 @@ class Faults:
         self._acts = {"kill": world.crash, "start": world.restart}
         self.part, self.heal = world.partition, world.heal
 
-    def order(self, words):
+    def inject(self, words):
         act, node = words.split()
         self._acts[act](int(node))
 

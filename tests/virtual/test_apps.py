@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftnow.firmware.admin import ORDER_MOVE, WEAR
+from raftnow.firmware.admin import ADMIN_MOVE, WEAR
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.raft.message import ACK, STALE
 from raftnow.tools.boards.provision import logs
@@ -469,7 +469,7 @@ def test_an_app_in_a_router_s_network_keeps_its_board_on_that_channel():
         link.wait_leader(WAIT_S)
         link.set(None, 0, 1, WAIT_S)
         running.wait_for(1, "JOINED")
-        link.order(ORDER_MOVE, 6, WAIT_S)
+        link.admin_request(ADMIN_MOVE, 6, WAIT_S)
         says = "Wi-Fi is on channel 1: it misses the cluster on channel 6"
         running.wait_for(1, says)
         assert link.set(None, 0, 2, WAIT_S).state == "committed"

@@ -11,7 +11,7 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.firmware.admin import MEMBERS, ORDER_PROMOTE, ORDER_REMOVE
+from raftnow.firmware.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
 from raftnow.firmware.storage.ringstore import RingStore
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
@@ -141,7 +141,7 @@ def flip_a_bit_of_the_journal(path):
 
 def test_a_board_with_a_damaged_journal_joins_again(demo, link):
     """It may have forgotten a vote. So it does not vote until the leader has let it in as a
-    learner, and an order makes it a voter again."""
+    learner, and an admin request makes it a voter again."""
     reset_values(link, demo, [3, 3, 3, 3, 3])
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
@@ -155,7 +155,7 @@ def test_a_board_with_a_damaged_journal_joins_again(demo, link):
     assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
     committed(link, leader, 0, 30)
     wait_equal(link, demo, [30, 3, 3, 3, 3])
-    link.order(ORDER_PROMOTE, victim, WAIT_S)
+    link.admin_request(ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
     demo.boards.restart(board)
     wait_equal(link, demo, [30, 3, 3, 3, 3])
@@ -167,15 +167,15 @@ def test_a_dead_board_is_removed_and_becomes_a_learner_when_it_returns(demo, lin
     victim = next(n for n in demo.cluster.nodes if n != leader)
     incarnation = members(link, leader)[victim][0]
     demo.boards.kill(demo.board(victim))
-    link.order(ORDER_REMOVE, victim, WAIT_S)
+    link.admin_request(ADMIN_REMOVE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, REMOVED), WAIT_S)
     demo.boards.start(demo.board(victim))
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, LEARNER), WAIT_S)
     wait_equal(link, demo, link.read(leader, WAIT_S).values)
-    link.order(ORDER_PROMOTE, victim, WAIT_S)
+    link.admin_request(ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
     with pytest.raises(LinkError, match="too few voters"):
-        link.order(ORDER_PROMOTE, victim, 10)
+        link.admin_request(ADMIN_PROMOTE, victim, 10)
 
 
 def test_the_command_line(demo, link, tmp_path):

@@ -9,12 +9,12 @@ import pytest
 from raftnow.collector import protocol
 from raftnow.collector.bridge import Collector
 from raftnow.collector.serial import unwrap, wrap
-from raftnow.firmware.admin import ORDER_MOVE
+from raftnow.firmware.admin import ADMIN_MOVE
 from raftnow.host_ui.client import bridge
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.auth import KeyRing
-from raftnow.raft.message import APPEND, ORDER
+from raftnow.raft.message import ADMIN_REQUEST, APPEND
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.cluster import VirtualCluster, free_port
 from tests.waiting import WAIT_S
@@ -90,7 +90,9 @@ def test_boards_follow_a_collector_whose_router_moves(demo, link):
     demo.boards.kill("routed")
 
 
-def test_an_order_moves_the_cluster_and_a_serial_collector_finds_it(demo, link, monkeypatch):
+def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
+    demo, link, monkeypatch
+):
     monkeypatch.delattr(bridge.serial.Serial, "fileno")  # there is none on Windows
     add_collector(demo, "usb", "serial")
     port, said, stop = free_port(), [], threading.Event()
@@ -104,7 +106,7 @@ def test_an_order_moves_the_cluster_and_a_serial_collector_finds_it(demo, link, 
             with reach(demo, port) as other:
                 assert other.wait_leader(WAIT_S) and other.client.subscription.lost == 0
             by_serial.run(lambda: False, 0.5)  # if they had drawn the same id, it takes another now
-            by_serial.order(ORDER_MOVE, 11, WAIT_S)
+            by_serial.admin_request(ADMIN_MOVE, 11, WAIT_S)
             assert by_serial.run(lambda: by_serial.client.subscription.channel == 11, WAIT_S)
             write(by_serial, 4)
             assert by_serial.client.subscription.lost == 0
@@ -202,10 +204,10 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
     owner, at_owner, at_thief = Subscription(KEY, b"mine"), ("10.0.0.1", 5), ("10.0.0.9", 5)
     [(asked, _)] = network.hears((owner.subscribe(), at_owner))
     owner.challenged(asked)
-    order = bytes([0x10, ORDER, 0, 0, 0xE5]) + bytes(30)
-    said = [owner.subscribe(), owner.send(order)]
+    admin_request = bytes([0x10, ADMIN_REQUEST, 0, 0, 0xE5]) + bytes(30)
+    said = [owner.subscribe(), owner.send(admin_request)]
     network.hears(*[(datagram, at_owner) for datagram in said])
-    assert air.sent == [order]
+    assert air.sent == [admin_request]
     assert network.hears(*[(datagram, at_owner) for datagram in said]) == [], (
         "while he is subscribed"
     )
@@ -214,7 +216,7 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
     assert answer == protocol.refused(protocol.WRONG_KEY)
     tries = [
         thief.subscribe(),
-        thief.send(order),
+        thief.send(admin_request),
         protocol.find(7, b"mine"),
         protocol.find(8, b"mine"),
         *said,
@@ -224,7 +226,7 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
             answers = network.hears((datagram, place), now_ms=100)
             assert sum(len(told) for told, _ in answers) <= len(datagram)
             assert all(told[3] in (protocol.PROVE, protocol.REFUSED) for told, _ in answers)
-    assert air.sent == [order]
+    assert air.sent == [admin_request]
 
 
 def test_a_delayed_datagram_is_refused(air):

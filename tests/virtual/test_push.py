@@ -7,11 +7,11 @@ from hashlib import sha256
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.firmware.admin import ORDER_RUN
+from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import number_of
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import ORDER, PIECE
+from raftnow.raft.message import ADMIN_REQUEST, PIECE
 from raftnow.tools.boards.apps import PackedApp
 from raftnow.tools.boards.apps import push as send
 from raftnow.tools.cli import apps
@@ -161,7 +161,7 @@ def test_no_app_stops_a_board_for_good(site):
         bad = PackedApp("my lamp.py", image, number_of(sha256(image).digest()))
         members = link.present()
         send(link, bad, list(members))
-        link.order(ORDER_RUN, bad.number, WAIT_S)
+        link.admin_request(ADMIN_RUN, bad.number, WAIT_S)
 
         def is_back():
             found = apps.look(link, members).values()
@@ -186,7 +186,7 @@ def test_the_command_or_the_collector_dies_and_the_next_push_works(site, monkeyp
         site.boards.kill(COLLECTOR)
         threading.Timer(2, site.boards.start, [COLLECTOR]).start()
 
-    moments = [(PIECE, 1), (PIECE, 5), (PIECE, 7), (ORDER, 1)]
+    moments = [(PIECE, 1), (PIECE, 5), (PIECE, 7), (ADMIN_REQUEST, 1)]
     for number, (kind, count) in enumerate(moments):
         for end in (killed, switched_off):
             with monkeypatch.context() as patch:

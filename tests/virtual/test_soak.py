@@ -5,7 +5,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.host_ui.client.faults import ORDERS
+from raftnow.host_ui.client.faults import ADMIN_OPERATIONS
 from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE, Command, Reading
 from raftnow.raft.message import COMMITTED, MISMATCH, REJECTED, STALE, UNKNOWN
 from rigs import __main__ as rigs
@@ -29,7 +29,7 @@ def test_a_short_soak(monkeypatch):
     result = json.loads(ended.stdout.strip().split("\n")[-1])
     assert ended.exit_code == 0 and result["ok"], (result, ended.stderr)
     assert result["changes_committed"] > 10 and result["leader_changes"] > 0
-    assert set(result["faults"]) >= set(FAULTS) - set(ORDERS), "which need a leader"
+    assert set(result["faults"]) >= set(FAULTS) - set(ADMIN_OPERATIONS), "which need a leader"
     lines = soak.HISTORY.read_text().splitlines()
     assert len(lines) == result["operations"]
     assert all(any(" %s " % level in line for line in lines) for level in ("lease", "stale"))

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.firmware.admin import FIRMWARE, ORDER_PATCH, ORDER_RESTART
+from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, FIRMWARE
 from raftnow.firmware.apps import patches
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import REFUSED
@@ -49,8 +49,8 @@ def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> N
         say("back to the firmware that came by cable")
     if patch.number:
         push(link, patch, list(boards))
-    # Also if no board needs it: a user may have ordered another patch, and then pressed Ctrl-C.
-    link.order(ORDER_PATCH, patch.number, ANSWER_S)
+    # Also if no board needs it: a user may have requested another patch, and then pressed Ctrl-C.
+    link.admin_request(ADMIN_PATCH, patch.number, ANSWER_S)
     leader = link.wait_leader(ANSWER_S)
     for node in sorted(waiting, key=lambda node: node == leader):
         try:
@@ -59,7 +59,8 @@ def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> N
                 text = "node %d fails with this, and runs without it: 'raftnow logs' says why"
                 raise BoardError(text % node)
         except BoardError:
-            link.order(ORDER_PATCH, boards[node].patch, ANSWER_S)  # the other boards do not get it
+            # the other boards do not get it
+            link.admin_request(ADMIN_PATCH, boards[node].patch, ANSWER_S)
             raise
 
 
@@ -127,7 +128,7 @@ class _RadioTarget:
 
     def install(self):
         client = self._link.client
-        command = client.order(self.node, ORDER_RESTART, self._number, self._link.now_ms())
+        command = client.admin_request(self.node, ADMIN_RESTART, self._number, self._link.now_ms())
         self._link.run(lambda: command.finished, ANSWER_S)
         if command.state == REFUSED:
             raise BoardError(command.text)

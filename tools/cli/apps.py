@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raftnow.firmware.admin import APP_STATUS, ORDER_RUN
+from raftnow.firmware.admin import ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client.apps import AppStatus, complaint_texts
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import say
@@ -83,7 +83,7 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
     """
     roles = link.members()
     expected = [node for node in holders if roles.get(node) == VOTER]
-    link.order(ORDER_RUN, number, ANSWER_S)
+    link.admin_request(ADMIN_RUN, number, ANSWER_S)
     for _ in range(LOOKS):
         link.run(lambda: False, FAILS_S)
         found = look(link, members)

@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from raftnow.firmware.admin import ORDER_MOVE, ORDER_REMOVE
-from raftnow.firmware.admin_names import ORDER_TEXTS
+from raftnow.firmware.admin import ADMIN_MOVE, ADMIN_REMOVE
+from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.printing import say
 from raftnow.tools.boards.reporter import Talk
@@ -25,7 +25,7 @@ from raftnow.tools.cli.common import (
 group = typer.Typer()
 members = typer.Typer(no_args_is_help=True)
 NodeId = Annotated[int, typer.Argument(help="The number of a node.")]
-ORDER_S = 10
+ADMIN_TIMEOUT_S = 10
 
 
 @group.command()
@@ -60,26 +60,26 @@ def transfer(node: NodeId, cluster: ClusterFile = ""):
     """Make another node the leader."""
     with connect(cluster) as link:
         try:
-            link.transfer(node, ORDER_S)
+            link.transfer(node, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
     say("node %d leads" % node)
 
 
-def order(what, about, cluster):
-    """Give the leader an order, and print what it does."""
+def send_admin_request(what, about, cluster):
+    """Give the leader an admin request, and print what it does."""
     with connect(cluster) as link:
         try:
-            link.order(what, about, ORDER_S)
+            link.admin_request(what, about, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
-    say("the leader begins to %s" % ORDER_TEXTS[what])
+    say("the leader begins to %s" % ADMIN_TEXTS[what])
 
 
 @members.command()
 def remove(node: NodeId, cluster: ClusterFile = ""):
     """Remove a node that is gone for good. If it comes back, it joins again."""
-    order(ORDER_REMOVE, node, cluster)
+    send_admin_request(ADMIN_REMOVE, node, cluster)
 
 
 @members.command()
@@ -88,7 +88,7 @@ def move(
     cluster: ClusterFile = "",
 ):
     """Move all nodes and collectors to another radio channel."""
-    order(ORDER_MOVE, channel, cluster)
+    send_admin_request(ADMIN_MOVE, channel, cluster)
 
 
 @members.command()

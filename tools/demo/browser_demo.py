@@ -85,15 +85,15 @@ class BrowserDemo:
         self._printed.clear()
         return json.dumps(self._presenter.view_state() | {"printed": printed})
 
-    def obey(self, order: str) -> None:
-        """Carry out an order of the web UI, as JSON."""
-        name, *how = json.loads(order)
+    def execute(self, command: str) -> None:
+        """Carry out a command of the web UI, as JSON."""
+        name, *how = json.loads(command)
         if name == "run":
             self.world.own_app = {}
             self.world.run(2 * TURN_MS)  # so that the same app starts again
             self.world.own_app = {"app": how[0].encode()}
         else:
-            self._presenter.obey((name, *how))
+            self._presenter.execute((name, *how))
 
 
 def perform(name: str) -> History:

@@ -77,9 +77,9 @@ class SimulatedCollector(Collector):
             self._show_at_s = 0.0  # so it gets the state of the nodes at once
         super()._subscribe(subscriber, stays, now_ms)
 
-    def _obey(self, kind, said, subscriber, now_ms):
+    def _handle(self, kind, said, subscriber, now_ms):
         if kind != ACT:
-            super()._obey(kind, said, subscriber, now_ms)
+            super()._handle(kind, said, subscriber, now_ms)
         elif subscriber in self._subscribers:  # else an attacker may play back an old datagram
             try:
                 action, *how = json.loads(bytes(said))

@@ -12,7 +12,7 @@ from random import Random
 from struct import pack
 from typing import Any
 
-from raftnow.firmware.admin import ORDER_RUN
+from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import FREE_IN_PIECE, number_of
 from raftnow.host_ui.client.database import contents
 from raftnow.raft import membership
@@ -25,7 +25,7 @@ from raftnow.tools.sim.node import RXBUF_BYTES, SimulatedNode
 from raftnow.tools.sim.scenario_parser import form, spelled
 
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
-_AGAIN_US = 100_000  # an order to run an app is repeated this often
+_AGAIN_US = 100_000  # an admin request to run an app is repeated this often
 _PATIENCE_US = 5_000_000  # and given up after this time
 
 
@@ -251,15 +251,15 @@ class Actions:
         random = Random("%d/client %d" % (self.seed, number))
         self.clients.append(SimulatedClient(self, FIRST_CLIENT_ID + number, random, patience_ms))
 
-    @action("order transfer A")
+    @action("admin transfer A", "order transfer A")
     def transfer(self, target: int) -> bool:
         """Tell the leader to transfer leadership to A. Prints `refused` if that is not possible."""
-        return self._order(lambda raft: raft.transfer(target))
+        return self._on_leader(lambda raft: raft.transfer(target))
 
-    @action("order ROLE A")
+    @action("admin ROLE A", "order ROLE A")
     def change(self, role: int, member: int) -> bool:
         """Tell the leader to `remove`, `promote` or `demote` A."""
-        return self._order(lambda raft: membership.order(raft, member, role))
+        return self._on_leader(lambda raft: membership.change_role(raft, member, role))
 
     @action("app N")
     def app(self, number: int):
@@ -279,16 +279,16 @@ class Actions:
             self._wake(node)
         self._run_app((message.digest, self.now_us + _PATIENCE_US))
 
-    def _run_app(self, order):
-        number, until_us = order
+    def _run_app(self, pending):
+        number, until_us = pending
 
         def give(raft):
-            self.nodes[raft.me].apps.order(ORDER_RUN, number)
+            self.nodes[raft.me].apps.activate(ADMIN_RUN, number)
 
-        if not self._order(give) and self.now_us < until_us:
-            self.at(self.now_us + _AGAIN_US, self._run_app, order)
+        if not self._on_leader(give) and self.now_us < until_us:
+            self.at(self.now_us + _AGAIN_US, self._run_app, pending)
 
-    def _order(self, give):
+    def _on_leader(self, give):
         leader = self.leader()
         if leader is not None and self.nodes[leader].busy_until_us > self.now_us:
             return False  # the leader stands still

@@ -137,7 +137,8 @@ class Faults:
         self._every(10_000 - 8000 * strength, self._restart_unheard)
 
     def kind_changes(self, strength):
-        """Orders to remove, promote and demote members. The leader brings them back by itself."""
+        """Admin requests to remove, promote and demote members. The leader brings them back by
+        itself."""
         role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
         self._every(3000 - 2500 * strength, self.world.change, role, self._anyone)
 

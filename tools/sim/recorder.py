@@ -9,7 +9,7 @@ from raftnow.raft.message import FOLLOWER
 from raftnow.tools.sim.node import codec_of
 
 # Actions that the viewer shows in its topology view, with its names for them.
-_ORDERS = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
+_FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
 # Actions that are not shown as events: the frames show them, or they last for the whole run.
 _UNTOLD = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
 
@@ -39,8 +39,8 @@ class Recorder:
     def append(self, done):
         """An action (time_us, line): this object is the World's transcript."""
         command, *words = done[1].split()
-        if command in _ORDERS:
-            self.note(FAULT + " ".join([_ORDERS[command], *words]))
+        if command in _FAULT_NAMES:
+            self.note(FAULT + " ".join([_FAULT_NAMES[command], *words]))
         elif command not in _UNTOLD:
             self.note(done[1])
 
