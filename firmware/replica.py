@@ -51,7 +51,7 @@ class Replica:
     ) -> None:
         """Propose `command` for the log. `answer(code, index, term)` is called once.
         `fence`: see raft.proposals.Proposals.propose."""
-        self.for_update().note_time(self.now_ms())
+        self.for_update().set_time(self.now_ms())
         self.proposals.propose(command, answer, fence)
 
     def read(self, done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
@@ -59,5 +59,5 @@ class Replica:
         the state machine is as new as this call, but only within `done`
         (raft.reads.Reads.begin)."""
         # A lease may have ended since the last step.
-        self.for_update().note_time(self.now_ms())
+        self.for_update().set_time(self.now_ms())
         self.reads.begin(done, level)

@@ -101,7 +101,7 @@ class Requests:
                     self._channels.move(message.member)
                 else:
                     self._channels.propose_move(message.member)
-            except (membership.NotNow, Busy):
+            except (membership.ChangePending, Busy):
                 return admin.NOT_NOW
             except ValueError:
                 return admin.BAD_CHANGE

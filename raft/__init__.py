@@ -17,7 +17,7 @@ virtual boards, in the simulator and in the tests. `raft.core` says what a drive
 ...     frame, incoming = bytearray(wire.FRAME_MAX), message.Message()
 ...     length = nodes[sender].encode(outgoing, frame)
 ...     if outgoing.type == message.APPEND:
-...         sender.append_left(outgoing.seq)
+...         sender.note_append_sent(outgoing.seq)
 ...     for receiver, codec in nodes.items():
 ...         if receiver is not sender and codec.decode(frame, length, incoming) is None:
 ...             receiver.step(incoming, now_ms)

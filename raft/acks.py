@@ -67,7 +67,7 @@ def request_confirmation(raft: "Raft") -> None:
     raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
     if not is_confirmed(raft, raft.append_seq):  # as it is for the only voter
         due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
-        raft.send_in(max(0, min(due_ms, raft.heartbeat_at_ms) - raft.now_ms))
+        raft.schedule_send(max(0, min(due_ms, raft.heartbeat_at_ms) - raft.now_ms))
 
 
 def is_confirmed(raft: "Raft", seq: int) -> bool:
@@ -253,7 +253,7 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
     """We lack the entry before those in `message`; the logs may agree up to `index` of `term`."""
     ack_state = raft.ack_state
     if ack_state.gap_index is None or index < ack_state.gap_index:
-        # A repair may take several frames, of which the last one asks. Name the lowest gap.
+        # A retransmission may take several frames, of which the last one asks. Name the lowest gap.
         ack_state.gap_index = index
         ack_state.gap_term = term
     _schedule_ack(raft, message, True)

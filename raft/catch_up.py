@@ -9,7 +9,7 @@ being counted.
 """
 
 from raftnow.raft.message import ACK, CANDIDATE, CATCH_UP, LEADER, NOBODY, SNAPSHOT
-from raftnow.raft.replication import fill, take_over
+from raftnow.raft.replication import append_entries, fill_entries
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from raftnow.raft.message import Message
 
 
-def help_candidate(raft: "Raft", dst: int, last_index: int, last_term: int) -> None:
+def send_catch_up(raft: "Raft", dst: int, last_index: int, last_term: int) -> None:
     """Send candidate `dst` entries that it lacks. Its log is shorter than ours, and may be equal up
     to `last_index` of `last_term`. Only after a long time without a leader: ordinary elections have
     failed then."""
@@ -25,13 +25,13 @@ def help_candidate(raft: "Raft", dst: int, last_index: int, last_term: int) -> N
         return
     if raft.now_ms - raft.leader_contact_ms < 2 * raft.settings.election_max_ms:
         return
-    agreed = raft.log.last_index_not_above(last_index, last_term)
+    agreed = raft.log.find_conflict_by_term(last_index, last_term)
     if not raft.log.base_index <= agreed < raft.log.last_index:
         return
     message = raft.outbox.add(CATCH_UP, dst, raft.term)
     message.last_index = raft.log.last_index
     message.last_term = raft.log.last_term
-    fill(raft, message, agreed, raft.log.last_index)
+    fill_entries(raft, message, agreed, raft.log.last_index)
 
 
 def on_catch_up(raft: "Raft", message: "Message") -> None:
@@ -51,9 +51,9 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
         # other node of a majority has them (§5.4.2).
         return
     if log.term_at(message.prev_index) == message.prev_term:
-        take_over(raft, message.prev_index, message.entries)
+        append_entries(raft, message.prev_index, message.entries)
         return
-    agreed = log.last_index_not_above(message.prev_index, message.prev_term)
+    agreed = log.find_conflict_by_term(message.prev_index, message.prev_term)
     agreed_term = log.term_at(agreed)
     if agreed_term is not None:  # else it is in our snapshot
         answer = raft.outbox.add(ACK, message.src, raft.term)
@@ -63,7 +63,7 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
         answer.entry_term = agreed_term
 
 
-def is_impossible(raft: "Raft", message: "Message") -> bool:
+def violates_protocol(raft: "Raft", message: "Message") -> bool:
     """True if an AppendEntries or InstallSnapshot of our term cannot come from its leader: we lead
     this term ourselves, or the sender lacks an entry that is committed here (§5.4)."""
     if raft.role == LEADER:

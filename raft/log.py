@@ -48,7 +48,7 @@ class Log:
         assert index > self.base_index
         return self._entries[index - self.base_index - 1]
 
-    def is_at_end(self) -> bool:
+    def is_exhausted(self) -> bool:
         """True if all 2**30 indexes are used: people have to start a new cluster from a backup."""
         return self.last_index + 1 >= COUNTER_LIMIT
 
@@ -98,11 +98,11 @@ class Log:
             return last_term > self.last_term
         return last_index >= self.last_index
 
-    def last_index_not_above(self, index: int, term: int) -> int:
+    def find_conflict_by_term(self, index: int, term: int) -> int:
         """The highest index <= `index` whose term is <= `term`: up to there two logs may be equal.
 
-        Both sides of a repair use it, so each round trip skips whole terms (§5.3, last paragraph).
-        A result below `base_index` means that only the snapshot can help.
+        Both sides of a retransmission use it, so each round trip skips whole terms (§5.3, last
+        paragraph). A result below `base_index` means that only the snapshot can help.
         """
         index = min(index, self.last_index)
         while index >= self.base_index and self.term_at(index) > term:

@@ -49,7 +49,7 @@ MEMBERS_MAX = const(22)  # ids ever used: more do not fit into one entry
 VOTERS_MAX = const(7)  # seven survive the loss of three, and each one more would slow down writes
 
 
-class NotNow(Exception):
+class ChangePending(Exception):
     """Another change is under way, or this leader has not committed an entry of its term yet."""
 
 
@@ -70,13 +70,13 @@ class Configuration:
     def _with_role(self, role: int) -> tuple[int, ...]:
         return tuple([identity(m[_ID], m[_INCARNATION]) for m in self.members if m[_ROLE] == role])
 
-    def holds(self, who: int) -> bool:
+    def contains(self, who: int) -> bool:
         """True if identity `who` is a voter or a learner."""
         return who in self.voters or who in self.learners
 
     def place(self, who: int) -> int | None:
         """The place of identity `who` in `members`; None if it is neither voter nor learner."""
-        return self.identities.index(who) if self.holds(who) else None
+        return self.identities.index(who) if self.contains(who) else None
 
     def find(self, member: int) -> tuple[int, int, int]:
         """(incarnation, role, chip) that id `member` had last; (0, REMOVED, 0) if it was never
@@ -147,7 +147,7 @@ def find_newest(raft: "State", index: int) -> tuple[int, Configuration]:
 def may_campaign(raft: "Raft") -> bool:
     """True if this node is a voter, or was one until a removal that is not committed yet: it may
     hold entries that the others lack (thesis 4.2.2). False if terms or indexes are used up."""
-    if raft.term + 1 >= COUNTER_LIMIT or raft.log.is_at_end():
+    if raft.term + 1 >= COUNTER_LIMIT or raft.log.is_exhausted():
         return False
     if raft.identity in raft.configuration.voters:
         return True
@@ -172,15 +172,15 @@ def is_settled(raft: "Raft") -> bool:
 
 def may_change(raft: "Raft") -> bool:
     """True if a change can begin: no other is under way, and an entry of this term is committed."""
-    return raft.transfer_to == NOBODY and not raft.log.is_at_end() and is_settled(raft)
+    return raft.transfer_to == NOBODY and not raft.log.is_exhausted() and is_settled(raft)
 
 
 def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) -> int:
     """Leader: append the configuration with one member changed; return its index.
 
-    Raises NotNow. Raises ValueError, with a sentence for people, if there can be no such member, or
-    if fewer voters than a majority could be reached after the change: then nothing would be
-    committed any more.
+    Raises ChangePending. Raises ValueError, with a sentence for people, if there can be no such
+    member, or if fewer voters than a majority could be reached after the change: then nothing would
+    be committed any more.
     """
     assert raft.role == LEADER
     if not NOBODY < member < FIRST_CLIENT_ID:
@@ -188,7 +188,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     if incarnation > _INCARNATION_MAX:
         raise ValueError("node %d was let in too often: give it another id" % member)
     if not may_change(raft):
-        raise NotNow()
+        raise ChangePending()
     new = raft.configuration.changed(member, incarnation, role, chip)
     if len(new.members) > MEMBERS_MAX:
         raise ValueError("a cluster has at most %d ids, those of removed nodes too" % MEMBERS_MAX)
@@ -204,8 +204,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
             "of the %d voters that there would be only %d are reachable"
             % (len(new.voters), len(reachable))
         )
-    raft.send_in(0)
-    return raft.append_own(CONFIGURATION, new.encode())
+    raft.schedule_send(0)
+    return raft.append_as_leader(CONFIGURATION, new.encode())
 
 
 def _has_acked_recently(raft: "Raft", who: int) -> bool:

@@ -146,14 +146,14 @@ class Reads:
             if read.level == codes.LEASE and raft.has_lease():
                 read.index = read.noted_index
                 return
-            if raft.now_ms >= raft.quiet_until_ms:
+            if raft.now_ms >= raft.throttled_until_ms:
                 acks.request_confirmation(raft)  # else wait for the acks of heartbeats
         if acks.is_confirmed(raft, read.after_seq):
             read.index = read.noted_index
 
     def _ask_leader(self, read: _Read) -> None:
         raft = self.raft
-        if raft.now_ms < raft.quiet_until_ms:
+        if raft.now_ms < raft.throttled_until_ms:
             return  # our share of the channel is used up
         if read.leader != raft.leader:
             # A repeat has the same number, as the answer may be on its way.

@@ -154,10 +154,10 @@ class Deployment:
         if self._tries % _TRIES == 0:
             self._place += 1
         configuration = raft.configuration
-        others = [who for who in configuration.identities if configuration.holds(who)]
+        others = [who for who in configuration.identities if configuration.contains(who)]
         if raft.identity in others:
             others.remove(raft.identity)
-        if others and now_ms >= raft.quiet_until_ms:
+        if others and now_ms >= raft.throttled_until_ms:
             poll = raft.outbox.add(codes.POLL, others[self._place % len(others)] & 0xFF, raft.term)
             poll.request = number
             poll.part = admin.PIECES

@@ -17,7 +17,7 @@ new node nor makes the leader admit a node.
 
 from raftnow.raft import message as codes
 from raftnow.raft.member_timers import is_silent_for
-from raftnow.raft.membership import NotNow, change
+from raftnow.raft.membership import ChangePending, change
 from raftnow.raft.message import const
 
 _FIRST_MS = const(100)
@@ -187,7 +187,7 @@ class Joining:
                 and role == codes.REMOVED
             ):
                 change(raft, member, incarnation, codes.LEARNER, chip)
-        except (NotNow, ValueError):
+        except (ChangePending, ValueError):
             pass  # it will repeat its HELLO
 
     def _give_identity(self, message, incarnation, chip):

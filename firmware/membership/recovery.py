@@ -115,7 +115,7 @@ class Probe:
             # the old generation could elect a leader. Only once: the frame may be a recording.
             self._has_held_back = True
             if raft.role != codes.LEADER:
-                raft.note_time(now_ms)
+                raft.set_time(now_ms)
                 raft.withhold_votes(now_ms + _HOLD_MS)
         return _ASKED
 

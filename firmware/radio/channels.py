@@ -179,7 +179,7 @@ class Channels:
             or raft.commit_index < raft.log.last_index
         ):
             return False
-        if self._proposals.is_at_work():
+        if self._proposals.has_pending():
             return False
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 

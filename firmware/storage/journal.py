@@ -343,7 +343,7 @@ class Recovery:
             coming.extend(payload[12:])
             if len(coming) >= total:
                 self._coming = None
-                _take_over(found, Snapshot(index, term, bytes(coming)))
+                _install_snapshot(found, Snapshot(index, term, bytes(coming)))
 
     def _numbers(self, layout, payload, at):
         """The numbers at the beginning of `payload`, from the record at byte `at`."""
@@ -355,7 +355,7 @@ class Recovery:
         return numbers
 
 
-def _take_over(found, snapshot):
+def _install_snapshot(found, snapshot):
     """Entries after the snapshot stay if the log has the snapshot's last entry (Figure 13, 6 and
     7)."""
     place = snapshot.index - (0 if found.snapshot is None else found.snapshot.index)

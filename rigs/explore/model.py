@@ -56,7 +56,7 @@ _WITH_ENTRIES = (APPEND, CATCH_UP)
 # The attributes of a core that a state contains. The others are the same in every state, or are
 # times, or follow from these. A test checks that none is missing.
 _OF_CORE = ("term", "vote", "role", "leader", "commit_index", "sent_index")
-_OF_PROGRESS = ("match_index", "joins_at")
+_OF_PROGRESS = ("match_index", "catch_up_index")
 _OF_ACK_STATE = ("matched_index", "leader", "leader_commit")
 
 
@@ -169,12 +169,13 @@ class Model:
         for core, (packed, self._durable) in zip((leader, follower), states, strict=True):
             unpack(core, packed, self._durable)
         known = leader.followers[identity(follower.me, 1)]
-        # Assume the worst: the follower has answered everything, and the last repair was lost.
-        known.acked_seq = known.matched_seq = known.repair_seq = self._seq
+        # Assume the worst: the follower has answered everything, and the last retransmission was
+        # lost.
+        known.acked_seq = known.matched_seq = known.retransmit_seq = self._seq
         for _ in range(_EXCHANGES):
             self._seq += 1
-            leader.append_left(self._seq)
-            leader.send_in(0)
+            leader.note_append_sent(self._seq)
+            leader.schedule_send(0)
             self._carry(leader, follower)
             self._carry(follower, leader)
             if known.match_index == leader.log.last_index:

@@ -168,7 +168,7 @@ class Table:
     def _put(self, src, message):
         buf = bytearray(FRAME_MAX)
         if message.type == APPEND:
-            self[src].append_left(self.members[src].codec.seq + 1)
+            self[src].note_append_sent(self.members[src].codec.seq + 1)
             if not self.in_turn:
                 message.ack_mask = (1 << len(self[src].configuration.members)) - 1
         elif message.type == OUTCOME:
@@ -270,7 +270,7 @@ class Table:
         self._seat(me, None)
         change(self[leader], me, 1, LEARNER, me)
         self.beat(leader)
-        assert self[me].configuration.holds(name(me))
+        assert self[me].configuration.contains(name(me))
 
     def change_role(self, leader, member, role):
         """The leader is told to, and all hear of it."""

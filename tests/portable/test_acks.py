@@ -373,7 +373,7 @@ def test_a_leader_reads_no_bits_of_another_configuration():
     assert raft.followers[name(2)].match_index == before + 1
 
 
-# Repair.
+# Retransmission.
 
 
 def test_several_that_lack_the_same_get_it_with_one_frame():
@@ -398,13 +398,13 @@ def test_several_that_lack_the_same_get_it_with_one_frame():
 def test_nothing_new_while_a_majority_lacks_what_was_sent():
     table = led()
     for who in (2, 3, 4):
-        table[1].followers[name(who)].joins_at = 99
+        table[1].followers[name(who)].catch_up_index = 99
     sent_index = table[1].sent_index
     table[1].propose(set_command(0, 1))
     table.tick(50, [1])
     assert [len(message.entries) for message in sent_to(table, 2)] == [0]
     assert table[1].sent_index == sent_index
-    table[1].followers[name(2)].joins_at = 0
+    table[1].followers[name(2)].catch_up_index = 0
     table.tick(50, [1])
     assert table[1].sent_index == sent_index + 1
 
@@ -427,11 +427,11 @@ def lacks(table, who, index, acked_seq=None):
     ]
 
 
-def test_a_repair_carries_no_more_than_what_was_broadcast():
+def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     """A read waits only for the highest index that was broadcast (rule 6)."""
     table = led()
     for who in (2, 3, 4):
-        table[1].followers[name(who)].joins_at = 99
+        table[1].followers[name(who)].catch_up_index = 99
     table[1].propose(set_command(0, 1))
     table.tick(50, [1])
     assert table[1].sent_index == 1 < table[1].log.last_index
@@ -440,7 +440,7 @@ def test_a_repair_carries_no_more_than_what_was_broadcast():
     assert [last for _, _, last, _ in lacks(table, 4, 0)] == [1]
 
 
-def test_only_who_has_heard_something_newer_can_miss_a_repair():
+def test_only_who_has_heard_something_newer_can_miss_a_retransmission():
     """Also if its ack waits a long time at a busy leader."""
     table = led()
     table.cut = {(1, 4)}

@@ -70,7 +70,7 @@ def test_a_removed_id_keeps_its_incarnation():
     """Rule 7: the highest ever used of each id, also of those that are no members."""
     first = Configuration([(1, 1, VOTER, 11), (2, 4, VOTER, 22)])
     after = first.changed(2, 4, REMOVED, 22)
-    assert after.find(2) == (4, REMOVED, 22) and not after.holds(identity(2, 4))
+    assert after.find(2) == (4, REMOVED, 22) and not after.contains(identity(2, 4))
     assert after.find(9) == (0, REMOVED, 0), "never any"
     assert first.find(2) == (4, VOTER, 22), "a configuration does not change"
 
@@ -82,7 +82,7 @@ def test_more_ids_than_fit_into_one_frame_are_refused():
     table = led()
     others = [(me, 1, REMOVED, 0) for me in range(4, MEMBERS_MAX + 1)]
     raft = table[1]
-    raft.append_own(
+    raft.append_as_leader(
         CONFIGURATION, Configuration(list(raft.configuration.members) + others).encode()
     )
     table.beat(1)

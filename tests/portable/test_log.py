@@ -25,10 +25,10 @@ def test_up_to_date_is_the_later_last_term_then_the_longer_log():
 
 def test_where_two_logs_may_still_agree():
     log = log_of(1, 1, 2, 2, 5, 5)
-    assert log.last_index_not_above(6, 5) == 6
-    assert log.last_index_not_above(6, 4) == 4
-    assert log.last_index_not_above(9, 1) == 2
-    assert log.last_index_not_above(3, 0) == 0
+    assert log.find_conflict_by_term(6, 5) == 6
+    assert log.find_conflict_by_term(6, 4) == 4
+    assert log.find_conflict_by_term(9, 1) == 2
+    assert log.find_conflict_by_term(3, 0) == 0
 
 
 def test_a_truncation_moves_back_what_is_durable():

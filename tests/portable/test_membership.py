@@ -3,7 +3,7 @@
 from raftnow.raft import member_timers, membership
 from raftnow.raft.core import Busy
 from raftnow.raft.database import set_command
-from raftnow.raft.membership import Configuration, NotNow, change, change_role, decode
+from raftnow.raft.membership import ChangePending, Configuration, change, change_role, decode
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -110,8 +110,8 @@ def test_one_change_at_a_time():
     """Thesis 4.1: the next begins only when the one before is committed."""
     table = led(5)
     index = change_role(table[1], 5, REMOVED)
-    raises(NotNow, change_role, table[1], 4, REMOVED)
-    raises(NotNow, change_role, table[1], 4, LEARNER)
+    raises(ChangePending, change_role, table[1], 4, REMOVED)
+    raises(ChangePending, change_role, table[1], 4, LEARNER)
     table.flush(1)
     table.spread(1)
     assert table[1].commit_index == index
@@ -122,7 +122,7 @@ def test_no_change_while_leadership_is_handed_over():
     """Its successor could not catch up with a log that grows (thesis 3.10)."""
     table = led()
     table[1].transfer(3)
-    raises(NotNow, change_role, table[1], 2, LEARNER)
+    raises(ChangePending, change_role, table[1], 2, LEARNER)
     raises(Busy, table[1].propose, b"")
 
 
@@ -395,7 +395,7 @@ def test_a_learner_that_lags_is_not_promoted():
         ack = told(ACK, 3, 1, flags=SUCCESS, index=follower.match_index)
         ack.dst_epoch, ack.acked_seq = 1, table[1].append_seq
         while table[1].log.last_index - follower.match_index < lag:
-            table[1].append_own(NOOP, b"")
+            table[1].append_as_leader(NOOP, b"")
         table.cut = {(3, 1), (1, 3)}
         table[1].step(ack, table.now_ms)
         assert follower.caught_up_ms is None

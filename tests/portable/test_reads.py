@@ -63,7 +63,7 @@ def test_while_the_channel_is_used_up_a_leader_s_read_waits_for_the_next_heartbe
     table = written()
     table.tick(table[1].settings.heartbeat_ms, [1])
     table.settle()
-    table[1].keep_quiet(table.now_ms + 1000)
+    table[1].throttle(table.now_ms + 1000)
     answers = ask(table, 1)
     sent = table[1].append_seq
     table.tick(table[1].settings.heartbeat_ms - 1, [1])
@@ -75,7 +75,7 @@ def test_while_the_channel_is_used_up_a_leader_s_read_waits_for_the_next_heartbe
 
 def test_while_the_channel_is_used_up_a_follower_does_not_ask():
     table = written()
-    table[3].keep_quiet(table.now_ms + 20)
+    table[3].throttle(table.now_ms + 20)
     answers = ask(table, 3)
     table.tick(19, [3])
     assert table.frames == [] and answers == []

@@ -109,7 +109,7 @@ def test_a_conflict_skips_a_whole_term_in_each_round_trip():
         frames += len([f for f in table.frames if f[1] == 1])
         table.settle()
     assert table.entries(1) == table.entries(2)
-    assert frames <= 14, "heartbeats and one repair, not one frame for each of 60 entries"
+    assert frames <= 14, "heartbeats and one retransmission, not one frame for each of 60 entries"
 
 
 def test_a_delayed_append_deletes_nothing():

@@ -156,11 +156,11 @@ def test_caught_a_term_forgotten_at_restart(monkeypatch):
 
 
 def test_caught_a_leader_that_fills_the_channel(monkeypatch):
-    def lead(raft, lead=replication.lead):
+    def lead(raft, lead=replication.tick_leader):
         lead(raft)
         raft.heartbeat_at_ms = min(raft.heartbeat_at_ms, raft.now_ms + 10)
 
-    monkeypatch.setattr(replication, "lead", lead)
+    monkeypatch.setattr(replication, "tick_leader", lead)
     caught("airtime", lambda: led().run(1000))
 
 

@@ -91,13 +91,13 @@ def test_caught_voting_twice(monkeypatch):
 
 @pytest.mark.slow
 def test_caught_deleting_without_a_conflict(monkeypatch):
-    def take_over(raft, index, entries):
+    def append_entries(raft, index, entries):
         if raft.log.last_index > index:
             raft.log.truncate(index + 1)
         return original(raft, index, entries)
 
-    original = replication.take_over
-    monkeypatch.setattr(replication, "take_over", take_over)
+    original = replication.append_entries
+    monkeypatch.setattr(replication, "append_entries", append_entries)
     budget = {"timeout": 1, "propose": 2, "duplicate": 1}
     result = run(budget, states=100_000)
     assert not result["ok"], result
@@ -131,7 +131,7 @@ def match(one, other):
 @pytest.mark.parametrize("free", [12, FREE_IN_APPEND], ids=["small frames", "frames"])
 @pytest.mark.slow
 def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
-    """With small frames, a repair takes several; only the last one asks for an answer."""
+    """With small frames, a retransmission takes several; only the last one asks for an answer."""
     monkeypatch.setattr(replication, "FREE_IN_APPEND", free)
     explored = Model({})
     leader, follower = explored.cores[1], explored.cores[2]

@@ -295,7 +295,7 @@ class Actions:
         try:
             if leader is not None:
                 self.touch(leader, give)
-        except (ValueError, membership.NotNow, Busy):
+        except (ValueError, membership.ChangePending, Busy):
             return False
         return leader is not None
 

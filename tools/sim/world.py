@@ -181,7 +181,7 @@ class World(Actions):
         """Call `change(core)` on node `me`, then let the node run."""
         node = self.nodes[me]
         raft = node.running.replica.for_update()
-        raft.note_time(node.local_ms(self.now_us))
+        raft.set_time(node.local_ms(self.now_us))
         change(raft)
         self._wake(node)
 
