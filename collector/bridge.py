@@ -18,7 +18,7 @@ _DATAGRAMS_A_STEP = const(8)
 _BURST = const(20)
 _FRAME_EVERY_MS = const(10)
 _NO_MAC = bytes(6)
-_SECRET_SIZE = const(16)
+_NONCE_SEED_SIZE = const(16)
 _NONCE_MS = const(4000)  # between two nonces; the one before stays valid for as long again
 
 
@@ -33,20 +33,20 @@ class _Subscriber:
 
 
 class Collector:
-    """`radio`: a firmware.radio.espnow.Radio; `udp`: a bound, non-blocking UDP socket; `key`: the
-    discovery key (raft.auth); `clusters`: the hashes that it is found by; `random_bytes(n)`;
-    `finder`: a collector.finder.Finder, None for a channel that stays."""
+    """`radio`: a firmware.radio.espnow.Radio; `udp`: a bound, non-blocking UDP socket;
+    `discovery_key`: the discovery key (raft.auth); `clusters`: the hashes that it is found by;
+    `random_bytes(n)`; `finder`: a collector.finder.Finder, None for a channel that stays."""
 
     signed = (protocol.SUBSCRIBE, protocol.SEND)  # the kinds that need a signature
 
-    def __init__(self, radio, udp, key, clusters, random_bytes, finder=None):
+    def __init__(self, radio, udp, discovery_key, clusters, random_bytes, finder=None):
         self._radio = radio
         self._udp = udp
         self._finder = finder
         self._clusters = clusters
-        self._authenticator = protocol.authenticator(key)
+        self._authenticator = protocol.authenticator(discovery_key)
         self._random_bytes = random_bytes
-        self._secret = random_bytes(_SECRET_SIZE)
+        self._nonce_seed = random_bytes(_NONCE_SEED_SIZE)
         self._batch = protocol.Batch()
         self._batch_since_ms = 0
         self._subscribers = []
@@ -120,7 +120,7 @@ class Collector:
         """The nonce for that client at `at_ms`. It is computed, not saved: so strangers cannot
         fill the memory."""
         whose = "%r %d" % (subscriber.address, at_ms // _NONCE_MS)
-        digest = sha256(self._secret + subscriber.name + whose.encode()).digest()
+        digest = sha256(self._nonce_seed + subscriber.name + whose.encode()).digest()
         return digest[: protocol.NONCE_SIZE]
 
     def _admit(self, kind, datagram, address, now_ms):
@@ -135,7 +135,7 @@ class Collector:
         if nonce not in known:
             self._prove(asker, now_ms)
         elif not self._authenticator.has_signed(datagram, end):
-            self._tell(protocol.refused(protocol.WRONG_KEY), address)
+            self._tell(protocol.refused(protocol.WRONG_SECRET), address)
         else:
             subscriber = self._find(name) or asker
             if number > subscriber.number:  # if not, it is a recording
@@ -173,9 +173,9 @@ class Collector:
         self._tell(protocol.welcome(self._authenticator, *told, nonce), subscriber.address)
 
     def _let_go(self, subscriber):
-        """End a subscription. The new secret makes its datagrams useless as recordings."""
+        """End a subscription. The new seed makes its datagrams useless as recordings."""
         self._subscribers.remove(subscriber)
-        self._secret = self._random_bytes(_SECRET_SIZE)
+        self._nonce_seed = self._random_bytes(_NONCE_SEED_SIZE)
 
     def _forget(self, now_ms):
         for subscriber in self._subscribers:

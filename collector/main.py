@@ -40,8 +40,8 @@ def run(config):
         place = "UDP port %d" % settings.udp_port
     goes = (radio.tune, radio.tune) if wifi is None else (wifi.visit, wifi.settle)
     now_ms = supervisor.clock.now_ms()
-    keys = settings.clusters, settings.discovery_key, settings.key_number
-    finder = Finder(*keys, radio, os.urandom, now_ms, *goes)
+    identity = settings.clusters, settings.discovery_key, settings.secret_number
+    finder = Finder(*identity, radio, os.urandom, now_ms, *goes)
     collector = Collector(radio, udp, settings.discovery_key, settings.clusters, os.urandom, finder)
     poller.register(radio.espnow, select.POLLIN)
     poller.register(getattr(udp, "stream", udp), select.POLLIN)

@@ -15,14 +15,14 @@ why a SEND did not go on the air |
 A signed datagram has the client's name (4 bytes, random at each start), the nonce (8 bytes), a
 number u32 that grows, the content, and a tag: 8 bytes of an HMAC-SHA256 over everything before. The
 nonce is only for this name at this address, for 4 to 8 s. So the collector serves nobody without
-the key, and a recorded datagram has no effect. No answer is longer than its question until the host
-has proved its address. So nobody can flood another computer with answers.
+the secret, and a recorded datagram has no effect. No answer is longer than its question until the
+host has proved its address. So nobody can flood another computer with answers.
 
 `cluster` is the hash in the frames' header. If one subscriber sends a frame, the others get it,
 too, as a record: one of them may be a member.
 
 A record is ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram sequence
-means loss between collector and host. The collector does not have the cluster's key, and cannot
+means loss between collector and host. The collector does not have the cluster secret, and cannot
 read the frames.
 """
 
@@ -62,7 +62,7 @@ TOO_FAST = const(2)
 BAD_LENGTH = const(3)
 RADIO_FAILED = const(4)
 FULL = const(5)
-WRONG_KEY = const(6)
+WRONG_SECRET = const(6)
 SUBSCRIBERS_MAX = const(4)
 REFUSED_TEXTS = {
     NOT_SUBSCRIBED: "this client is not subscribed: subscribe first",
@@ -70,7 +70,7 @@ REFUSED_TEXTS = {
     BAD_LENGTH: "a frame has 28 to 250 bytes",
     RADIO_FAILED: "the collector's radio did not take the frame",
     FULL: "the collector serves %d clients already: close one of them" % SUBSCRIBERS_MAX,
-    WRONG_KEY: "wrong key: is this the newest file of the collector's cluster?",
+    WRONG_SECRET: "wrong secret: is this the newest file of the collector's cluster?",
 }
 
 

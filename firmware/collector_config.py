@@ -13,7 +13,7 @@ LINKS = ("access point", "station", "serial")
 class Settings:
     """`link`: one of LINKS; `ssid`, `password`: of the network that it makes or joins; `clusters`:
     the hashes of the cluster's titles, oldest generation first; `discovery_key`: 32 bytes, for
-    finding the nodes and recognising clients (raft.auth); `key_number`; `udp_host`, `udp_port`:
+    finding the nodes and recognising clients (raft.auth); `secret_number`; `udp_host`, `udp_port`:
     where it listens.
 
     Removes the settings that it knows from `values`. Raises ConfigError.
@@ -36,7 +36,7 @@ class Settings:
             self.discovery_key = b""
         if len(self.discovery_key) != 32:
             raise ConfigError("discovery_key is 32 bytes in hexadecimal digits")
-        self.key_number = whole(values, "key_number", 0, 15, 0)
+        self.secret_number = whole(values, "secret_number", 0, 15, 0)
         self.udp_host = text(values, "udp_host", 1, 63, "0.0.0.0")
         if " " in self.udp_host:
             raise ConfigError("udp_host is the address to listen at, like 0.0.0.0")

@@ -12,7 +12,7 @@ virtual boards, in the simulator and in the tests. `raft.core` says what a drive
 ...     store, rng = database.Database(), Random(me)
 ...     node = core.Raft(me, 1, voters, store, settings.Settings(), rng.randrange)
 ...     node.start(now_ms=0)
-...     nodes[node] = wire.Codec(1, auth.KeyRing(b"the cluster's secret"), me, 1)
+...     nodes[node] = wire.Codec(1, auth.SecretRing(b"the cluster's secret"), me, 1)
 >>> def broadcast(sender, outgoing):
 ...     frame, incoming = bytearray(wire.FRAME_MAX), message.Message()
 ...     length = nodes[sender].encode(outgoing, frame)

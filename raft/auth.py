@@ -1,4 +1,4 @@
-"""Frames are encrypted, then authenticated: only those who have the cluster's key can read or make
+"""Frames are encrypted, then authenticated: only those who have the cluster secret can read or make
 them.
 
     0                16                                   end        end + 8
@@ -31,7 +31,7 @@ _ECB = const(1)
 _CBC = const(2)
 _TAG_SIZE = const(8)
 _FRAME_MAX = const(250)
-_DISCOVERY = const(16)  # added to the number of a key: the seal for Discover and Announce
+_DISCOVERY = const(16)  # added to the number of a secret: the seal for Discover and Announce
 
 
 def title(name: str, generation: int) -> str:
@@ -48,13 +48,13 @@ def cluster_hash(name: str) -> int:
 
 
 class Authenticator:
-    """HMAC-SHA256 with `key`, of at most 64 bytes."""
+    """HMAC-SHA256 with `mac_key`, of at most 64 bytes."""
 
-    def __init__(self, key: bytes) -> None:
+    def __init__(self, mac_key: bytes) -> None:
         self._inner = bytearray(_HASH_BLOCK)
         self._outer = bytearray(_HASH_BLOCK)
         for i in range(_HASH_BLOCK):
-            byte = key[i] if i < len(key) else 0
+            byte = mac_key[i] if i < len(mac_key) else 0
             self._inner[i] = byte ^ 0x36
             self._outer[i] = byte ^ 0x5C
 
@@ -79,19 +79,20 @@ class Authenticator:
         return wrong == 0
 
 
-def derive(key: bytes, use: bytes) -> bytes:
-    """A key of 32 bytes for one `use` (bytes) of `key`. It does not reveal `key`, or other uses."""
-    return Authenticator(key).digest(use)
+def derive(secret: bytes, use: bytes) -> bytes:
+    """A key of 32 bytes for one `use` (bytes) of `secret`. It does not reveal `secret`, or other
+    uses."""
+    return Authenticator(secret).digest(use)
 
 
 class _Seal:
-    """Encrypts and signs frames with one key."""
+    """Encrypts and signs frames with the keys derived from one secret."""
 
-    def __init__(self, key: bytes) -> None:
-        secret = derive(key, b"secrecy")
-        self._first = aes(secret[:_BLOCK], _ECB)
-        self._chain_key = secret[_BLOCK:]
-        self.authenticator = Authenticator(derive(key, b"tag"))
+    def __init__(self, secret: bytes) -> None:
+        aes_keys = derive(secret, b"secrecy")
+        self._first = aes(aes_keys[:_BLOCK], _ECB)
+        self._chain_aes_key = aes_keys[_BLOCK:]
+        self.authenticator = Authenticator(derive(secret, b"tag"))
         self._mix = bytearray(_BLOCK)
 
     def encrypt(self, view: memoryview, end: int) -> None:
@@ -112,7 +113,7 @@ class _Seal:
 
     def _chain(self, view: memoryview) -> aes:
         self._first.encrypt(view[:_BLOCK], self._mix)
-        return aes(self._chain_key, _CBC, self._mix)
+        return aes(self._chain_aes_key, _CBC, self._mix)
 
     def _mix_rest(self, encrypted: memoryview, view: memoryview, whole: int, end: int) -> None:
         if whole == end:
@@ -124,60 +125,61 @@ class _Seal:
         view[whole:end] = rest.to_bytes(size, "little")
 
 
-class KeyRing:
-    """The cluster's key, and during a key change also the next one. Their numbers are 0 to 15.
+class SecretRing:
+    """The cluster secret, and during a secret rotation also the next one. Their numbers are 0 to
+    15.
 
-    `key_number`: of the key for our own frames; frames with any key in the ring are read.
-    DISCOVER and ANNOUNCE have a key that is derived from the cluster's, the discovery key. A
+    `secret_number`: of the secret for our own frames; frames with any secret in the ring are read.
+    DISCOVER and ANNOUNCE have a key that is derived from the cluster secret, the discovery key. A
     collector has only that one (`only_discovery`).
     """
 
-    def __init__(self, key: bytes, key_number: int = 0, only_discovery: bool = False) -> None:
-        self.key_number = key_number
+    def __init__(self, secret: bytes, secret_number: int = 0, only_discovery: bool = False) -> None:
+        self.secret_number = secret_number
         self._only_discovery = only_discovery
-        self._keys = {}
-        self._seals = {}  # {number of the key: _Seal}
+        self._secrets = {}
+        self._seals = {}  # {number of the secret: _Seal}
         self._clear = bytearray(_FRAME_MAX)
         self._clear_view = memoryview(self._clear)
-        self.add(key_number, key)
+        self.add(secret_number, secret)
 
-    def add(self, key_number: int, key: bytes) -> None:
-        """Also read frames of key `key_number`. `key`: 16 to 64 bytes, else ValueError."""
-        if not 16 <= len(key) <= _HASH_BLOCK:
-            raise ValueError("a cluster key has 16 to 64 bytes, this one has %d" % len(key))
-        self._keys[key_number] = key
-        self._seals.pop(key_number, None)
-        self._seals.pop(key_number + _DISCOVERY, None)
+    def add(self, secret_number: int, secret: bytes) -> None:
+        """Also read frames of secret `secret_number`. `secret`: 16 to 64 bytes, else ValueError."""
+        if not 16 <= len(secret) <= _HASH_BLOCK:
+            raise ValueError("a cluster secret has 16 to 64 bytes, this one has %d" % len(secret))
+        self._secrets[secret_number] = secret
+        self._seals.pop(secret_number, None)
+        self._seals.pop(secret_number + _DISCOVERY, None)
 
-    def has(self, key_number: int) -> bool:
-        return key_number in self._keys
+    def has(self, secret_number: int) -> bool:
+        return secret_number in self._secrets
 
-    def discovery_key(self, key_number: int) -> bytes:
+    def discovery_key(self, secret_number: int) -> bytes:
         """The key of 32 bytes that a collector gets."""
-        return derive(self._keys[key_number], b"discovery")
+        return derive(self._secrets[secret_number], b"discovery")
 
-    def _seal_for(self, kind: int, key_number: int) -> _Seal:
+    def _seal_for(self, kind: int, secret_number: int) -> _Seal:
         """The _Seal of a type of frame, made when it is first needed."""
         is_discovery = kind == DISCOVER or kind == ANNOUNCE  # a tuple would be made each time
-        place = key_number + _DISCOVERY if is_discovery else key_number
+        place = secret_number + _DISCOVERY if is_discovery else secret_number
         if place not in self._seals:
             derived = is_discovery and not self._only_discovery
-            key = self.discovery_key(key_number) if derived else self._keys[key_number]
-            self._seals[place] = _Seal(key)
+            secret = self.discovery_key(secret_number) if derived else self._secrets[secret_number]
+            self._seals[place] = _Seal(secret)
         return self._seals[place]
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
         """Encrypt the frame buf[:end], and write its tag to buf[end:end + 8]."""
         view = memoryview(buf)
-        seal = self._seal_for(buf[1], self.key_number)
+        seal = self._seal_for(buf[1], self.secret_number)
         seal.encrypt(view, end)
         seal.authenticator.sign(view, end)
 
-    def open(self, frame: "Buffer", end: int, key_number: int) -> bytearray | None:
+    def open(self, frame: "Buffer", end: int, secret_number: int) -> bytearray | None:
         """frame[:end], decrypted, in a buffer that the next call uses again; None if its tag is
         wrong."""
         view = memoryview(frame)
-        seal = self._seal_for(frame[1], key_number)
+        seal = self._seal_for(frame[1], secret_number)
         if not seal.authenticator.has_signed(view, end):
             return None
         self._clear_view[:end] = view[:end]

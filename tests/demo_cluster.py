@@ -93,7 +93,11 @@ class DemoCluster(Demo):
         super().__init__(
             nodes, seed=1, file=Path(self._folder.name, "cluster.toml"), settings=settings
         )
-        self.name, self.key, self.port = self.cluster.title, self.cluster.key, self.cluster.port
+        self.name, self.secret, self.port = (
+            self.cluster.title,
+            self.cluster.secret,
+            self.cluster.port,
+        )
         self.nodes = self.world.nodes
         self.network = self._collector._udp = Network(self._udp, self.world)
         self.lock = threading.RLock()  # hold it to touch the world while the thread runs

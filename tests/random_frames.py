@@ -1,23 +1,23 @@
 """Authentic frames with random content, built from the tables in raft.wire."""
 
 from raftnow.raft import wire
-from raftnow.raft.auth import KeyRing
+from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import COMMAND, NOOP, Message
 from raftnow.raft.names import TYPE_NAMES
 
 
 class RandomFrames:
-    """Frames of the cluster with the hash `cluster`, sealed with `key`; `rng` (a
+    """Frames of the cluster with the hash `cluster`, sealed with `secret`; `rng` (a
     tools.sim.rng.Rng) fills in what nobody asks for.
 
     `data`: what entries and free bytes may hold, such as commands and images.
     """
 
-    def __init__(self, rng, cluster, key):
+    def __init__(self, rng, cluster, secret):
         self._rng = rng
-        self._keys = KeyRing(key)
-        self._codec = wire.Codec(cluster, KeyRing(key), 1, 1)
-        self._head = {"version_key": wire.VERSION << 4, "cluster": cluster}
+        self._secrets = SecretRing(secret)
+        self._codec = wire.Codec(cluster, SecretRing(secret), 1, 1)
+        self._head = {"version_secret": wire.VERSION << 4, "cluster": cluster}
         self.data = []
 
     def some(self, **given):
@@ -50,7 +50,7 @@ class RandomFrames:
         """`content` (header, body, tail), cut to the length of a frame, with its tag."""
         content = content[: wire.FRAME_MAX - wire.TAG_SIZE]
         buf = bytearray(content) + bytearray(wire.TAG_SIZE)
-        self._keys.seal(buf, len(content))
+        self._secrets.seal(buf, len(content))
         return bytes(buf)
 
     def _some_data(self):
@@ -76,4 +76,4 @@ class RandomFrames:
                 continue
             start = wire.HEADER_SIZE + wire.BODY_SIZES[kind]
             end = length - wire.TAG_SIZE
-            return bytes(self._keys.open(buf, end, 0)[start:end])
+            return bytes(self._secrets.open(buf, end, 0)[start:end])

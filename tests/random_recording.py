@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.model.recording import Note
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import Database, set_command
 from raftnow.raft.message import (
     ACK,
@@ -26,7 +26,7 @@ from tests.portable.network import told
 from tests.random_frames import RandomFrames
 
 CLUSTER = "test"
-KEY = bytes(range(32))
+SECRET = bytes(range(32))
 NODES = 5
 
 
@@ -39,9 +39,9 @@ class RandomRecording:
 
     def __init__(self, seed):
         self._rng = Rng(seed)
-        self._frames = RandomFrames(self._rng, cluster_hash(CLUSTER), KEY)
-        keys = KeyRing(KEY)
-        self._codecs = {n: Codec(cluster_hash(CLUSTER), keys, n, 1, 1) for n in range(NODES + 1)}
+        self._frames = RandomFrames(self._rng, cluster_hash(CLUSTER), SECRET)
+        secrets = SecretRing(SECRET)
+        self._codecs = {n: Codec(cluster_hash(CLUSTER), secrets, n, 1, 1) for n in range(NODES + 1)}
         self._term = 1
         self._leader = 1
         self._log = [(1, NOOP, b"")]

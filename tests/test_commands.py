@@ -79,7 +79,9 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 
 
 @pytest.mark.parametrize("words", LOOKS)
-@pytest.mark.parametrize("why", ["serves 4 clients already", "wrong key", "only another cluster"])
+@pytest.mark.parametrize(
+    "why", ["serves 4 clients already", "wrong secret", "only another cluster"]
+)
 def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch, words, why):
     if words != "status":  # it looks for a shorter time than a silent collector has
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
@@ -89,8 +91,8 @@ def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch,
     known = Cluster.load()
     if "4 clients" in why:
         monkeypatch.setattr(protocol, "SUBSCRIBERS_MAX", 0)
-    elif "key" in why:
-        known.key = bytes(32)
+    elif "secret" in why:
+        known.secret = bytes(32)
     else:
         known.name = "another"
     known.save()

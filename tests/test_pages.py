@@ -19,7 +19,7 @@ from rigs import __main__ as rigs
 PAGES = ["README.md", "CONTRIBUTING.md"]
 PAGES += sorted("docs/" + path.name for path in ROOT.glob("docs/*.md"))
 # These need USB, a window or a person, so only their arguments are checked here.
-NOT_RUN = r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rekey|destroy)"
+NOT_RUN = r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
 NOT_RUN += r"|fault \S+[.]faults"
 CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}  # these read a file
 DEGRADED = 3  # the exit code of `status` if a node is off

@@ -22,7 +22,7 @@ from raftnow.firmware.storage.store import JournalDamaged
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.raft import membership, wire
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import Database, add_command, delete_command, set_command
 from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VOTER, Message
 from raftnow.raft.names import TYPE_NAMES
@@ -30,12 +30,12 @@ from raftnow.raft.outcomes import OUTCOME_TEXTS
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.memory_store import MemoryStore
 from raftnow.tools.sim.rng import Rng
-from tests.portable.testbed import KEY, Testbed
+from tests.portable.testbed import SECRET, Testbed
 from tests.random_frames import RandomFrames
 
 CLUSTER = "demo"
-FRAMES = RandomFrames(Rng(0), cluster_hash(CLUSTER), KEY)
-NODE = {"role": "node", "id": 1, "cluster": CLUSTER, "key": KEY.hex(), "voters": [1]}
+FRAMES = RandomFrames(Rng(0), cluster_hash(CLUSTER), SECRET)
+NODE = {"role": "node", "id": 1, "cluster": CLUSTER, "secret": SECRET.hex(), "voters": [1]}
 SMALL = settings(max_examples=100, deadline=None)
 
 
@@ -79,14 +79,14 @@ resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(
 @SMALL
 def test_the_codec_survives_every_frame(frame):
     """The codec either refuses a frame, and counts why, or encodes it again to the same bytes."""
-    reader = wire.Codec(cluster_hash(CLUSTER), KeyRing(KEY), 7, 1)
+    reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
     message, again = Message(), Message()
     reason = reader.decode(frame, len(frame), message)
     assert sum(reader.drops.values()) == (reason is not None)
     if reason is not None:
         assert reader.drops[reason] == 1
         return
-    writer = wire.Codec(reader.cluster, reader.keys, message.src, message.incarnation)
+    writer = wire.Codec(reader.cluster, reader.secrets, message.src, message.incarnation)
     writer.epoch, writer.seq = message.epoch, message.seq - 1
     writer.count = writer.discovery_count = message.count - 1
     buf = bytearray(wire.FRAME_MAX)
@@ -108,7 +108,7 @@ records = st.tuples(
 )
 
 
-AUTHENTICATOR = protocol.authenticator(KEY)
+AUTHENTICATOR = protocol.authenticator(SECRET)
 
 
 def datagram(*records):
@@ -371,7 +371,7 @@ def growth(turn, times):
 def test_a_nodes_memory_does_not_grow_with_what_it_hears():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
     testbed.boot(1)
-    frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), KEY)
+    frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
     testbed[1].store.append = lambda record, sequence: None  # flash is not the heap's business
 
     def turn():
@@ -383,8 +383,8 @@ def test_a_nodes_memory_does_not_grow_with_what_it_hears():
 
 @pytest.mark.slow
 def test_a_clients_memory_does_not_grow_with_what_it_hears():
-    client = Client(CLUSTER, KEY, Rng(1).bytes)
-    frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), KEY)
+    client = Client(CLUSTER, SECRET, Rng(1).bytes)
+    frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
     now_ms = 0
 
     def turn():
@@ -402,7 +402,7 @@ def test_a_clients_memory_does_not_grow_with_what_it_hears():
 @given(st.lists(nearly(some_datagram)))
 @SMALL
 def test_a_client_survives_every_datagram(heard):
-    client = Client(CLUSTER, KEY, Rng(1).bytes)
+    client = Client(CLUSTER, SECRET, Rng(1).bytes)
     for at, data in enumerate(heard):
         client.datagram(data, 100 * at)
         client.tick(100 * at)
@@ -411,7 +411,7 @@ def test_a_client_survives_every_datagram(heard):
 
 def test_a_wrong_configuration_does_not_stop_a_client():
     """The members are read, and a STATUS comes with 20 wrong bytes: the client asks again."""
-    client = Client(CLUSTER, KEY, Rng(1).bytes)
+    client = Client(CLUSTER, SECRET, Rng(1).bytes)
     client._handshake.refuses = lambda message, now_ms: None
     reading = client.read(1, 0, part=MEMBERS)
     members = membership.Configuration([(1, 1, VOTER, 7)])

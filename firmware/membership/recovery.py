@@ -88,7 +88,7 @@ class Probe:
     """
 
     def __init__(self, codec, radio, chip):
-        self._codec = Codec(0, codec.keys, codec.src, 0, codec.epoch)
+        self._codec = Codec(0, codec.secrets, codec.src, 0, codec.epoch)
         self._radio = radio
         self._out = memoryview(bytearray(FRAME_MAX))
         self._chip = chip

@@ -1,6 +1,6 @@
 """Limits the airtime that the cluster uses, as far as this node hears it.
 
-Only fresh frames of the own cluster count. So nobody without the key can silence the cluster.
+Only fresh frames of the own cluster count. So nobody without the secret can silence the cluster.
 """
 
 from raftnow.raft.message import const

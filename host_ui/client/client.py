@@ -5,7 +5,7 @@ collector, and the time in ms. `outgoing` returns the datagrams to send, `heard`
 were heard, and `finished` the commands that have an outcome. `host_ui/client/link.py` has the
 socket.
 
-A client holds the cluster's key, but it is not a member: it never votes, and no node waits for it.
+A client holds the cluster secret, but it is not a member: it never votes, and no node waits for it.
 It draws a random id from 0xE0 to 0xFE, and a random incarnation. If it hears another client with
 the same id, it draws a new one.
 
@@ -29,7 +29,7 @@ from raftnow.host_ui.client.handshake import Handshake
 from raftnow.host_ui.client.reads import HEARD_LATELY_MS, Reads
 from raftnow.host_ui.client.requests import Command, Reading, check_node
 from raftnow.host_ui.client.subscription import Subscription
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACK,
     ANNOUNCE,
@@ -52,7 +52,7 @@ COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
 LEADER_SPEAKS_MS = 250  # a leader in range is heard within this time
 FIRST_REQUEST_MAX = 1 << 29  # leaves half of the range to count up
-_KEY_NUMBERS = 16  # In a frame, the low 4 bits of the first byte (raft.wire).
+_SECRET_NUMBERS = 16  # In a frame, the low 4 bits of the first byte (raft.wire).
 
 
 @dataclass(slots=True)
@@ -80,35 +80,35 @@ class HeardFrame:
         message = Message()
         reason = codec.decode(frame, len(frame), message)
         if reason is None:
-            frame = in_clear(codec.keys, frame)
+            frame = in_clear(codec.secrets, frame)
         return cls(at_ms, frame, None if reason else message, reason, ticks_ms, rssi, mac, ours)
 
 
-def in_clear(keys, frame):
+def in_clear(secrets, frame):
     """An authentic `frame`, decrypted; its tag stays."""
     end = len(frame) - TAG_SIZE
-    return bytes(keys.open(frame, end, frame[0] % _KEY_NUMBERS)[:end]) + frame[end:]
+    return bytes(secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)[:end]) + frame[end:]
 
 
 class Client:
-    """This client, in the cluster with that name and `key` (bytes); `random_bytes(n)`: as
+    """This client, in the cluster with that name and `secret` (bytes); `random_bytes(n)`: as
     os.urandom.
 
-    Raises ValueError if the key is shorter than 16 or longer than 64 bytes.
+    Raises ValueError if the secret is shorter than 16 or longer than 64 bytes.
     """
 
-    def __init__(self, cluster: str, key: bytes, random_bytes: Callable[[int], bytes]):
+    def __init__(self, cluster: str, secret: bytes, random_bytes: Callable[[int], bytes]):
         self._random_bytes = random_bytes
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
         # A session belongs to an id, incarnation and epoch: no other client may have the same
         # three.
         epoch = 1 + self._draw_number() % (EPOCH_LIMIT // 2)
         self.codec = Codec(
-            cluster_hash(cluster), KeyRing(key), self._draw_id(()), incarnation, epoch
+            cluster_hash(cluster), SecretRing(secret), self._draw_id(()), incarnation, epoch
         )
-        self._key = b""
-        self.subscription = Subscription(key, random_bytes(protocol.NAME_SIZE))
-        self.use_key(key)
+        self._secret = b""
+        self.subscription = Subscription(secret, random_bytes(protocol.NAME_SIZE))
+        self.use_secret(secret)
         self._request = self._draw_number()
         self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
         self._reads = Reads(self._send, self._new_request)
@@ -122,16 +122,16 @@ class Client:
         self._outgoing = []
         self._heard = []
 
-    def use_key(self, key: bytes) -> None:
-        """Use another cluster key (bytes)."""
-        if key == self._key:
+    def use_secret(self, secret: bytes) -> None:
+        """Use another cluster secret (bytes)."""
+        if secret == self._secret:
             return
-        self._key = key
-        # Nodes say how often the key was changed. This client only knows the newest one.
-        self.codec.keys = KeyRing(key)
-        for key_number in range(1, _KEY_NUMBERS):
-            self.codec.keys.add(key_number, key)
-        self.subscription.use_key(key)
+        self._secret = secret
+        # Nodes say how often the secret was changed. This client only knows the newest one.
+        self.codec.secrets = SecretRing(secret)
+        for secret_number in range(1, _SECRET_NUMBERS):
+            self.codec.secrets.add(secret_number, secret)
+        self.subscription.use_secret(secret)
 
     @property
     def id(self) -> int:
@@ -143,9 +143,9 @@ class Client:
         return self._reads.nodes
 
     @property
-    def wrong_key_frames(self) -> int:
+    def wrong_secret_frames(self) -> int:
         """Frames of this cluster (by its name's hash) that failed authentication."""
-        return self.codec.drops["tag"] + self.codec.drops["key"]
+        return self.codec.drops["tag"] + self.codec.drops["secret"]
 
     def outgoing(self) -> list[bytes]:
         """Take the datagrams to send to the collector, the oldest first."""
@@ -294,7 +294,7 @@ class Client:
         length = self.codec.encode(message, self._buf)
         frame = bytes(self._buf[:length])
         self._outgoing.append(self.subscription.send(frame))
-        clear = in_clear(self.codec.keys, frame)
+        clear = in_clear(self.codec.secrets, frame)
         self._heard.append(HeardFrame(now_ms, clear, message, ours=True))
         return length
 
@@ -317,10 +317,10 @@ class Client:
         if message.src == self.id and message.incarnation != self.codec.incarnation:
             self._change_id(now_ms)
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-            return  # nodes that look for their cluster say it, and may have an old key
+            return  # nodes that look for their cluster say it, and may have an old secret
         if message.src < FIRST_CLIENT_ID:
-            # Nodes only read frames with the key that they have themselves.
-            self.codec.keys.key_number = frame[0] % _KEY_NUMBERS
+            # Nodes only read frames with the secret that they have themselves.
+            self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
         sender = message.sender, message.epoch, message.term
         if message.type == APPEND:
             self._leads = sender

@@ -1,4 +1,4 @@
-"""The cluster file: name, key, boards, address of the collector. TOML; only its owner may read
+"""The cluster file: name, secret, boards, address of the collector. TOML; only its owner may read
 it."""
 
 import os
@@ -18,7 +18,7 @@ from raftnow.firmware.radio.airtime import FAST
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
-from raftnow.raft.auth import KeyRing, title
+from raftnow.raft.auth import SecretRing, title
 from raftnow.raft.settings import Settings
 
 PATH = pathlib.Path("cluster.toml")
@@ -35,7 +35,7 @@ class BoardEntry:
     """One board in the cluster file. `chip`: its Wi-Fi MAC in hexadecimal. `role`: node or
     collector. `id`: its number; 0: a collector. `incarnation`: in the first configuration.
     `is_ready`: it has its config. `has_forgotten`: its flash was erased later, so it joins as a new
-    board (docs/protocol.md, joining). `key_number`: of the newest key that it has."""
+    board (docs/protocol.md, joining). `secret_number`: of the newest secret that it has."""
 
     chip: str
     role: str
@@ -43,7 +43,7 @@ class BoardEntry:
     incarnation: int = 1
     is_ready: bool = False
     has_forgotten: bool = False
-    key_number: int = 0
+    secret_number: int = 0
 
     def __post_init__(self):
         if self.role not in ROLES:
@@ -55,7 +55,7 @@ class Cluster:
     """What the cluster file holds."""
 
     name: str
-    key: bytes  # 32
+    secret: bytes  # 32
     nodes: list[int]  # ids of the first configuration
     channel: int = 1  # to 13
     rate: str = FAST  # of the radio: a slower one reaches farther
@@ -63,8 +63,9 @@ class Cluster:
     port: int = PORT
     generation: int = 1  # counts how often the cluster was started from scratch (raft.auth.title)
     faults: bool = False  # True: a host may cause faults on its boards
-    key_number: int = 0  # counts the changes of the key, modulo 16
-    next_key: bytes = b""  # only while the key is being changed (tools.boards.rekey)
+    secret_number: int = 0  # counts the changes of the secret, modulo 16
+    # only while the secret is being rotated (tools.boards.secret_rotation)
+    next_secret: bytes = b""
     settings: dict = field(default_factory=dict)  # further settings of all boards
     # Wi-Fi and MQTT broker (firmware.gateway.gateway.Settings)
     gateway: dict = field(default_factory=dict)
@@ -78,7 +79,7 @@ class Cluster:
         self.nodes = list(self.nodes)
         self.settings = dict(self.settings)
         if self.password is None:
-            self.password = _password(self.key)
+            self.password = _password(self.secret)
         if not self.ssid:
             name = self.name if self.name.startswith("raftnow") else "raftnow " + self.name
             self.ssid = name.encode(errors="ignore")[:32].decode(errors="ignore")
@@ -90,7 +91,7 @@ class Cluster:
 
     @classmethod
     def create(cls, name: str, nodes: Iterable[int], **settings) -> "Cluster":
-        """A new cluster with a fresh random key."""
+        """A new cluster with a fresh random secret."""
         return cls(name, secrets.token_bytes(32), list(nodes), **settings)
 
     @classmethod
@@ -111,8 +112,8 @@ class Cluster:
             raise ClusterError("%s is not a cluster file: too many brackets" % path)
         try:
             cluster_schema.check(values)
-            values["key"] = bytes.fromhex(values["key"])
-            values["next_key"] = bytes.fromhex(values.get("next_key", ""))
+            values["secret"] = bytes.fromhex(values["secret"])
+            values["next_secret"] = bytes.fromhex(values.get("next_secret", ""))
             boards = [BoardEntry(chip, **b) for chip, b in values.pop("boards", {}).items()]
             cluster = cls(**values, boards=boards, path=pathlib.Path(path))
             nodes = [board.id for board in boards if board.role == ROLES[0]] + cluster.nodes
@@ -124,17 +125,17 @@ class Cluster:
         return cluster
 
     def save(self, path: str | os.PathLike = PATH) -> None:
-        """Write the file, with mode 0600, as it contains the key. Comments in it stay. Raises
+        """Write the file, with mode 0600, as it contains the secret. Comments in it stay. Raises
         ClusterError if it cannot be written; the old file is still there then."""
         self.path = pathlib.Path(path)
         path = self.path.resolve()  # follow a symbolic link
-        values = vars(self) | {"key": self.key.hex(), "next_key": self.next_key.hex()}
+        values = vars(self) | {"secret": self.secret.hex(), "next_secret": self.next_secret.hex()}
         values["boards"] = {board.chip: vars(board).copy() for board in self.boards}
         for chip in values["boards"]:
             del values["boards"][chip]["chip"]  # it is already the name of the table
         del values["path"]
-        if not self.next_key:
-            del values["next_key"]
+        if not self.next_secret:
+            del values["next_secret"]
         try:
             Cluster.load(path)
             document = tomlkit.parse(read_text(path))
@@ -152,26 +153,28 @@ class Cluster:
         except (OSError, ValueError) as error:
             raise ClusterError("%s cannot be written: %s" % (path, error))
 
-    def begin_key_change(self) -> None:
-        """Draw the next key, unless there is one already."""
-        self.next_key = self.next_key or secrets.token_bytes(32)
+    def begin_secret_rotation(self) -> None:
+        """Draw the next secret, unless there is one already."""
+        self.next_secret = self.next_secret or secrets.token_bytes(32)
 
-    def with_next_key(self) -> "Cluster":
-        """The cluster after the change of the key. A password that was made from the key changes,
-        too."""
-        password = None if self.password == _password(self.key) else self.password
-        newest = self.newest_key_number
-        return replace(self, key=self.next_key, next_key=b"", key_number=newest, password=password)
+    def with_next_secret(self) -> "Cluster":
+        """The cluster after the change of the secret. A password that was made from the secret
+        changes, too."""
+        password = None if self.password == _password(self.secret) else self.password
+        newest = self.newest_secret_number
+        return replace(
+            self, secret=self.next_secret, next_secret=b"", secret_number=newest, password=password
+        )
 
     @property
-    def newest_key_number(self) -> int:
-        """The number of the newest key."""
-        return (self.key_number + bool(self.next_key)) % 16
+    def newest_secret_number(self) -> int:
+        """The number of the newest secret."""
+        return (self.secret_number + bool(self.next_secret)) % 16
 
-    def without_newest_key(self, role: str) -> list[BoardEntry]:
-        """The boards of `role` that do not have the newest key yet."""
-        newest = self.newest_key_number
-        return [b for b in self.boards if b.role == role and b.key_number != newest]
+    def without_newest_secret(self, role: str) -> list[BoardEntry]:
+        """The boards of `role` that do not have the newest secret yet."""
+        newest = self.newest_secret_number
+        return [b for b in self.boards if b.role == role and b.secret_number != newest]
 
     @property
     def first_voters(self) -> list[int]:
@@ -187,10 +190,10 @@ class Cluster:
             "role": "node",
             "id": node,
             "cluster": self.name,
-            "key": self.key.hex(),
+            "secret": self.secret.hex(),
             "generation": self.generation,
-            "key_number": self.key_number,
-            **({"next_key": self.next_key.hex()} if self.next_key else {}),
+            "secret_number": self.secret_number,
+            **({"next_secret": self.next_secret.hex()} if self.next_secret else {}),
             # A later generation starts with one board, and the others join.
             "voters": voters if self.generation == 1 and node in voters else [],
             "channel": self.channel,
@@ -201,21 +204,21 @@ class Cluster:
 
     @property
     def discovery_key(self) -> bytes:
-        """The only key that a collector holds."""
-        return KeyRing(self.key).discovery_key(0)
+        """The discovery key: all that a collector holds."""
+        return SecretRing(self.secret).discovery_key(0)
 
     def collector_config(self) -> dict:
-        """config.json of the collector. It gets the next key after all boards: they forget the old
-        key when they hear the new one."""
-        if self.next_key and not self.without_newest_key(ROLES[0]):
-            return self.with_next_key().collector_config()
+        """config.json of the collector. It gets the next secret after all boards: they forget the
+        old secret when they hear the new one."""
+        if self.next_secret and not self.without_newest_secret(ROLES[0]):
+            return self.with_next_secret().collector_config()
         return {
             "role": "collector",
             "channel": self.channel,
             "rate": self.rate,
             "cluster": self.name,
             "discovery_key": self.discovery_key.hex(),
-            "key_number": self.key_number,
+            "secret_number": self.secret_number,
             "link": self.link,
             "ssid": self.ssid,
             "password": self.password,
@@ -225,9 +228,9 @@ class Cluster:
         } | {name: self.settings[name] for name in ("txpower",) if name in self.settings}
 
 
-def _password(key):
+def _password(secret):
     """The default password of the collector's Wi-Fi."""
-    return sha256(b"network" + bytes(key)).hexdigest()[:20]
+    return sha256(b"network" + bytes(secret)).hexdigest()[:20]
 
 
 def _update(old, new):

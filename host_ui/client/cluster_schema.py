@@ -28,11 +28,11 @@ def _types(expected: type, names: str) -> dict[str, type]:
 
 _TOP = _Table(
     "at the top of the file, above all lines in brackets",
-    _types(str, "name key next_key rate host link ssid password")
-    | _types(int, "channel port generation key_number")
+    _types(str, "name secret next_secret rate host link ssid password")
+    | _types(int, "channel port generation secret_number")
     | _types(dict, "settings gateway boards")
     | {"nodes": list, "faults": bool},
-    required=("name", "key", "nodes"),
+    required=("name", "secret", "nodes"),
 )
 _SETTINGS = _Table(
     "below the line [settings]",
@@ -47,7 +47,7 @@ _GATEWAY = _Table(
 _BOARD = _Table(
     "below the line [boards.<MAC address>]",
     {"role": str}
-    | _types(int, "id incarnation key_number")
+    | _types(int, "id incarnation secret_number")
     | _types(bool, "is_ready has_forgotten"),
     required=("role", "id"),
 )
@@ -78,8 +78,8 @@ def check(values: dict[str, Any]) -> None:
         ConfigError: For the first mistake. It quotes no value, which might be a secret.
     """
     _check_table(values, _TOP)
-    for name in ("key", "next_key"):
-        if values.get(name) or name == "key":
+    for name in ("secret", "next_secret"):
+        if values.get(name) or name == "secret":
             parse_secret(name, values[name])
     for node in values["nodes"]:
         _check_type("each id in nodes", node, int)

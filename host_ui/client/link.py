@@ -1,6 +1,6 @@
 """A `Client` with a UDP socket and a clock.
 
-    with Link("127.0.0.1", 5310, "demo", key) as link:
+    with Link("127.0.0.1", 5310, "demo", secret) as link:
         print(link.set(None, 3, 42, 5).text)
 
 The viewer uses the same class, and calls `pump()` regularly.
@@ -87,18 +87,18 @@ def _date_back(heard, since_ms):
 class Link:
     """Connects to `cluster` (its title) through the collector at `host`:`port`.
 
-    `host` "": look for the collector in the networks of this computer. `key`: the cluster's, of 16
-    to 64 bytes. `on_heard(frame)` gets each HeardFrame. `file`: the cluster file, to read a changed
-    key from. `udp`: replaces the socket, if the collector is in this process.
+    `host` "": look for the collector in the networks of this computer. `secret`: the cluster's, of
+    16 to 64 bytes. `on_heard(frame)` gets each HeardFrame. `file`: the cluster file, to read a
+    changed secret from. `udp`: replaces the socket, if the collector is in this process.
 
-    Raises LinkError if the host has no address, ValueError if the key has a wrong length.
+    Raises LinkError if the host has no address, ValueError if the secret has a wrong length.
     """
 
-    def __init__(self, host, port, cluster, key, on_heard=None, file=None, udp=None):
+    def __init__(self, host, port, cluster, secret, on_heard=None, file=None, udp=None):
         self.cluster = cluster
         self.host = host
         self.port = port
-        self.client = Client(cluster, key, os.urandom)
+        self.client = Client(cluster, secret, os.urandom)
         self.refused = False  # True: no program listens at the port (ICMP)
         self._on_heard = on_heard
         self._file = file
@@ -133,7 +133,7 @@ class Link:
     def to(cls, cluster, on_heard=None):
         """The Link to `cluster`, a host_ui.client.cluster.Cluster."""
         at = cluster.host, cluster.port
-        return cls(*at, cluster.title, cluster.key, on_heard, cluster.path)
+        return cls(*at, cluster.title, cluster.secret, on_heard, cluster.path)
 
     def __enter__(self):
         return self
@@ -176,7 +176,7 @@ class Link:
         if self._finds:
             self._find()
         if self._file is not None and self.client.subscription.denied:
-            self._look_for_key(self._file)
+            self._reload_secret(self._file)
         self.client.tick(self.now_ms())
         self.flush()
         if self.client.subscription.heard_ms is None:
@@ -189,12 +189,12 @@ class Link:
                 self._on_heard(one)
         return heard
 
-    def _look_for_key(self, file):
-        """The collector refuses us: read the key from the cluster file again."""
+    def _reload_secret(self, file):
+        """The collector refuses us: read the secret from the cluster file again."""
         if self.now_ms() - self._file_read_ms >= FILE_EVERY_MS:
             self._file_read_ms = self.now_ms()
             with contextlib.suppress(ClusterError):
-                self.client.use_key(Cluster.load(file).key)
+                self.client.use_secret(Cluster.load(file).secret)
 
     def _find(self):
         """Look for the collector until it answers, and again when it is silent."""
@@ -312,9 +312,9 @@ class Link:
         silence = client.subscription.denied or self.silence()
         if silence or not self._is_quiet():
             return silence or ""
-        if client.wrong_key_frames:
-            text = "%d frames of this cluster have another key: take the cluster file"
-            return (text + " with which the boards were flashed") % client.wrong_key_frames
+        if client.wrong_secret_frames:
+            text = "%d frames of this cluster have another secret: take the cluster file"
+            return (text + " with which the boards were flashed") % client.wrong_secret_frames
         if client.codec.drops["cluster"]:
             return "only another cluster is heard: is this the newest cluster file?"
         return ""

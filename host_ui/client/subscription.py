@@ -2,17 +2,17 @@
 
 from raftnow.collector import protocol
 from raftnow.host_ui.client import simulated
-from raftnow.raft.auth import KeyRing
+from raftnow.raft.auth import SecretRing
 
 EVERY_MS = 1000
 FIRST_EVERY_MS = 50  # until the collector answers: it may have just started
 
 
 class Subscription:
-    """`key`: the cluster's, in bytes. `name`: 4 bytes that no other client has. The caller sends
+    """`secret`: the cluster's, in bytes. `name`: 4 bytes that no other client has. The caller sends
     what `due` returns, and passes each datagram that arrives to `take`."""
 
-    def __init__(self, key: bytes, name: bytes):
+    def __init__(self, secret: bytes, name: bytes):
         self.name = name
         self.heard_ms = None  # when the collector last answered; None: never
         self.channel = None
@@ -27,11 +27,11 @@ class Subscription:
         self._due_ms = 0
         self._ticks_ms = 0
         self._sequence = None
-        self.use_key(key)
+        self.use_secret(secret)
 
-    def use_key(self, key: bytes) -> None:
-        """From now on, `key` is the cluster's."""
-        self._authenticator = protocol.authenticator(KeyRing(key).discovery_key(0))
+    def use_secret(self, secret: bytes) -> None:
+        """From now on, `secret` is the cluster's."""
+        self._authenticator = protocol.authenticator(SecretRing(secret).discovery_key(0))
 
     def due(self, now_ms: int) -> list[bytes]:
         """The datagrams to send now, so that the subscription does not end."""
@@ -63,7 +63,7 @@ class Subscription:
             reason = protocol.read_refused(datagram)
             self.refused += 1
             self.refusal = protocol.REFUSED_TEXTS.get(reason, "refused for reason %s" % reason)
-            if reason in (protocol.FULL, protocol.WRONG_KEY):
+            if reason in (protocol.FULL, protocol.WRONG_SECRET):
                 self.denied = self.refusal
         elif kind == simulated.STATE:
             self.state = (
@@ -83,7 +83,7 @@ class Subscription:
 
     def challenged(self, datagram: bytes) -> bool:
         """Take a PROVE datagram. It has a new nonce, which our next datagrams must contain to show
-        that we have the key. True if the nonce is new: the collector ignored what we sent
+        that we have the secret. True if the nonce is new: the collector ignored what we sent
         before."""
         nonce = datagram[-protocol.NONCE_SIZE :]
         if datagram != protocol.prove(self.name, nonce) or nonce == self._nonce:

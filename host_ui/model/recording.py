@@ -12,9 +12,9 @@ Each other line is a frame, with the fields of a `HeardFrame`, or a note of this
     {"at_ms": 5020, "frame": "2001...", "rssi": -61, "mac": "020000000007", "reason": "tag"}
     {"at_ms": 5030, "node": 3, "text": "fault: mute 3"}
 
-A recording contains no key, and its frames are decrypted. So you can give it away, and anybody can
-open it; at first, only its owner may read the file. Frames that were not authentic have a `reason`.
-Damaged lines are skipped.
+A recording contains no secret, and its frames are decrypted. So you can give it away, and anybody
+can open it; at first, only its owner may read the file. Frames that were not authentic have a
+`reason`. Damaged lines are skipped.
 """
 
 import json
@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private
-from raftnow.raft.auth import KeyRing
+from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import Message
 from raftnow.raft.wire import Codec
 
@@ -108,16 +108,16 @@ class Unpacker:
         return item
 
 
-class _Trusted(KeyRing):
-    """Replaces a key ring: frames were already checked and decrypted when they were heard."""
+class _Trusted(SecretRing):
+    """Replaces a secret ring: frames were already checked and decrypted when they were heard."""
 
     def __init__(self):
-        self.key_number = 0  # and no keys
+        self.secret_number = 0  # and no secrets
 
-    def has(self, key_number):
+    def has(self, secret_number):
         return True
 
-    def open(self, frame, end, key_number):
+    def open(self, frame, end, secret_number):
         return bytearray(frame)
 
 

@@ -277,12 +277,12 @@ def end(node):
         step(node)
         spin = gc.mem_alloc() - start - chip.spent
     frame = bytearray(_FRAME)
-    keys = node.driver.codec.keys
+    secrets = node.driver.codec.secrets
     start = gc.mem_alloc()
-    keys.seal(frame, 60)
+    secrets.seal(frame, 60)
     sealed = gc.mem_alloc() - start
     start = gc.mem_alloc()
-    keys.open(frame, 60, keys.key_number)
+    secrets.open(frame, 60, secrets.secret_number)
     opened = gc.mem_alloc() - start
     tell(
         state=[raft.term, raft.commit_index, raft.applied_index],

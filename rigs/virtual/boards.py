@@ -119,7 +119,7 @@ class VirtualBoards:
         if mac in self._macs.values():
             raise VirtualBoardError("two boards cannot have the same MAC")
         directory = self.directory / name
-        directory.mkdir(mode=0o700, exist_ok=True)  # it contains the cluster's key
+        directory.mkdir(mode=0o700, exist_ok=True)  # it contains the cluster secret
         board = VirtualBoard(directory, mac, options, self.air, self._router)
         contents = dict(files or {})
         if config is not None:

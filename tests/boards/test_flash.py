@@ -79,7 +79,7 @@ def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_
         cluster = Cluster.load(file)
         assert cluster.nodes == [1, 2, 3] and os.stat(file).st_mode & 0o777 == 0o600
         logs = [boards.log(name).read_text(errors="replace") for name in first]
-        assert not [text for text in (done.stderr, *logs) if cluster.key.hex() in text]
+        assert not [text for text in (done.stderr, *logs) if cluster.secret.hex() in text]
         cluster.host, cluster.port = "127.0.0.1", free_port()
         cluster.save(file)
         boards.add("collector", modules=modules())

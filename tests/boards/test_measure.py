@@ -32,7 +32,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             assert reading.values[2] == 34, "the journal is as it was"
     (file,) = (tmp_path / measure.FOLDER).glob("measured-*.json")
     text = file.read_text()
-    assert demo.cluster.key.hex() not in text and demo.cluster.password not in text
+    assert demo.cluster.secret.hex() not in text and demo.cluster.password not in text
     first, second, radio = json.loads(text).values()
     for about in (first, second):
         lacks = {what for what, value in about.items() if value is None}

@@ -113,7 +113,7 @@ def test_an_interrupted_restore_is_started_again(reads):
 
 # --- status ---
 
-COUNTS = {"lost_datagrams": 0, "wrong_key_frames": 0, "changes_key": False}
+COUNTS = {"lost_datagrams": 0, "wrong_secret_frames": 0, "is_rotating_secret": False}
 ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
 
 

@@ -16,7 +16,7 @@ from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_store import MemoryFiles
 from raftnow.tools.sim.rng import Rng
 from tests.portable.network import told
-from tests.portable.testbed import KEY, Testbed
+from tests.portable.testbed import SECRET, Testbed
 
 SIZE = 20_000
 PIECES_A_SECTOR = 4096 // app_files.FREE_IN_PIECE
@@ -35,7 +35,7 @@ class Workshop(Testbed):
         self.from_client = []
         self.erased_ms = {}  # node: until when it erases a flash sector
         self.batch = protocol.Batch()
-        self.client = Client("demo", KEY, lambda size: bytes([7] * size))
+        self.client = Client("demo", SECRET, lambda size: bytes([7] * size))
         self.boot(*self.nodes)
         self.run(2000)
 
@@ -258,7 +258,9 @@ def test_recorded_pieces_and_strangers_bring_no_app(workshop):
         assert shop.run(500, shop.is_one)
         sent.append([frame for frame in shop.from_client if frame[1] == PIECE])
         shop.from_client.clear()
-    stranger = Client("demo", b"another key, of 32 bytes or more", lambda size: bytes([8] * size))
+    stranger = Client(
+        "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
+    )
     stranger.piece(number_of(old), old, 0, shop.now_ms)
     forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
     for number in shop.nodes:

@@ -11,7 +11,7 @@ from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client import database, requests
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.reads import TURNS
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import set_command
 from raftnow.raft.message import (
     ACCEPTED,
@@ -40,12 +40,12 @@ from raftnow.raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Code
 from tests.portable.network import holding, told
 
 NAME = "test"
-KEY = bytes(range(32))
+SECRET = bytes(range(32))
 
 
-def client(seed=1, key=KEY, believes=True):
+def client(seed=1, secret=SECRET, believes=True):
     """`believes`: it takes every frame for a fresh one (host_ui.client.handshake)."""
-    one = Client(NAME, key, random.Random(seed).randbytes)
+    one = Client(NAME, secret, random.Random(seed).randbytes)
     if believes:
         one._handshake.refuses = lambda message, now_ms: None
     return one
@@ -54,8 +54,8 @@ def client(seed=1, key=KEY, believes=True):
 class FakeNode:
     """A node, whose frames come as datagrams of the collector."""
 
-    def __init__(self, node, key=KEY, incarnation=1):
-        self.codec = Codec(cluster_hash(NAME), KeyRing(key), node, incarnation, 1)
+    def __init__(self, node, secret=SECRET, incarnation=1):
+        self.codec = Codec(cluster_hash(NAME), SecretRing(secret), node, incarnation, 1)
         self.batch = protocol.Batch()
         self.ahead_ms = 0  # how far its clock is ahead of the client's
 
@@ -96,7 +96,7 @@ def welcome(one, ticks_ms=1):
 
 def sent(one):
     """The frames that the client sends, decoded as by a node."""
-    reader = Codec(cluster_hash(NAME), KeyRing(KEY), 1, 1, 1)
+    reader = Codec(cluster_hash(NAME), SecretRing(SECRET), 1, 1, 1)
     messages = []
     for data in one.outgoing():
         if protocol.kind_of(data) == protocol.SEND:
@@ -390,7 +390,7 @@ def test_if_another_client_has_our_id_we_draw_a_new_one():
 
 
 def test_a_collector_that_forgot_this_client_is_not_silent():
-    """The host was busy for a minute. The last datagram asks it to prove that it has the key."""
+    """The host was busy for a minute. The last datagram asks it to prove that it has the secret."""
     one = client()
     one.tick(0)
     one.datagram(welcome(one), 0)
@@ -398,10 +398,10 @@ def test_a_collector_that_forgot_this_client_is_not_silent():
     assert one.subscription.heard_ms == 60_000
 
 
-def test_frames_with_a_wrong_key_are_counted_and_ignored():
-    one, node = client(), FakeNode(3, key=b"another key, 32 bytes long......")
+def test_frames_with_a_wrong_secret_are_counted_and_ignored():
+    one, node = client(), FakeNode(3, secret=b"another secret, 32 bytes long...")
     one.datagram(node.says(APPEND, EVERYONE, term=1), 10)
-    assert one.wrong_key_frames == 1 and one.nodes == {}
+    assert one.wrong_secret_frames == 1 and one.nodes == {}
     (heard,) = one.heard()
     assert heard.message is None and heard.reason == "tag"
 

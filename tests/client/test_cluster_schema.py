@@ -18,8 +18,8 @@ from raftnow.raft.settings import Settings
 SECRET = "5e" * 32
 VALID = {
     "name": "garden",
-    "key": SECRET,
-    "next_key": "a7" * 32,
+    "secret": SECRET,
+    "next_secret": "a7" * 32,
     "nodes": [1, 2, 3],
     "channel": 6,
     "rate": "far",
@@ -27,7 +27,7 @@ VALID = {
     "port": 5310,
     "generation": 1,
     "faults": False,
-    "key_number": 0,
+    "secret_number": 0,
     "link": "station",
     "ssid": "attic",
     "password": "long enough",
@@ -37,7 +37,7 @@ VALID = {
     "gateway": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
     | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}},
     "boards": {
-        "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "key_number": 0}
+        "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "secret_number": 0}
         | {"is_ready": True, "has_forgotten": False}
     },
 }
@@ -112,8 +112,8 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
     "path, value, advice",
     [
         (("settings", "lease_grant_ms"), 500, "'lease_grant_ms' is computed from other settings"),
-        (("key",), "abc", "32 to 128 hexadecimal digits"),
-        (("next_key",), "00", "next_key"),
+        (("secret",), "abc", "32 to 128 hexadecimal digits"),
+        (("next_secret",), "00", "next_secret"),
         (("settings", "chanel"), 1, "did you mean 'channel'? Write it at the top"),
         (("settings", "id"), 1, "write 'id' below the line [boards."),
         (("broker",), "10.0.0.1", "write 'broker' below the line [gateway]"),

@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from raftnow._cryptolib import aes
-from raftnow.raft.auth import KeyRing
+from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import FORWARD
 
 KEY = b"0123456789abcdef"
@@ -33,15 +33,15 @@ def test_a_sealed_frame_is_what_the_protocol_says(end):
     frame = bytearray(itertools.islice(itertools.cycle(range(7, 250)), end)) + bytes(8)
     frame[1] = FORWARD
     text = bytes(frame)
-    ring = KeyRing(KEY)
+    ring = SecretRing(KEY)
     ring.seal(frame, end)
 
     def derive(use):
         return hmac.digest(KEY, use, "sha256")
 
-    secret = derive(b"secrecy")
-    block = Cipher(algorithms.AES(secret[:16]), modes.ECB()).encryptor().update
-    chain = Cipher(algorithms.AES(secret[16:]), modes.CBC(block(text[:16]))).encryptor().update
+    aes_keys = derive(b"secrecy")
+    block = Cipher(algorithms.AES(aes_keys[:16]), modes.ECB()).encryptor().update
+    chain = Cipher(algorithms.AES(aes_keys[16:]), modes.CBC(block(text[:16]))).encryptor().update
     whole = end - end % 16
     expected = text[:16] + chain(text[16:whole])
     mix = block(expected[-16:])

@@ -6,9 +6,9 @@ from raftnow.firmware.config import Config
 from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
 
 NOTED = """\
-# My garden. Do not lose the key!
+# My garden. Do not lose the secret!
 name = "garden" # as the cat is called
-key = "%s"
+secret = "%s"
 nodes = [1, 2]
 settings = {led = 2} # the blue one
 
@@ -27,7 +27,7 @@ id = 0
 """ % ("00" * 32)
 TABLES = """\
 name = "garden"
-key = "%s"
+secret = "%s"
 nodes = [1]
 [boards]
 aa = {role = "node", id = 1} # under the roof
@@ -90,8 +90,8 @@ def test_a_router_may_have_no_password(file):
     """An empty password stays empty. Only a missing one gets a default."""
     file.write_text('link = "station"\nssid = "cafe"\npassword = ""\n' + NOTED)
     cluster = Cluster.load(file)
-    cluster.begin_key_change()
-    cluster = cluster.with_next_key()
+    cluster.begin_secret_rotation()
+    cluster = cluster.with_next_secret()
     assert cluster.password == cluster.collector_config()["password"] == ""
     assert Config(cluster.collector_config()).collector.password == ""
 
@@ -103,14 +103,14 @@ def test_all_boards_send_with_the_same_power(file):
     assert Config(cluster.collector_config()).txpower == 8
 
 
-def test_a_default_password_cannot_be_guessed_and_changes_with_the_key(file):
+def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     """An attacker who has recorded a Wi-Fi handshake can try any number of passwords."""
     file.write_text(NOTED)
     cluster = Cluster.load(file)
     first = cluster.password
     assert len(first) == 20
-    cluster.begin_key_change()
-    cluster = cluster.with_next_key()
+    cluster.begin_secret_rotation()
+    cluster = cluster.with_next_secret()
     assert len(cluster.password) == 20 and cluster.password != first
 
 
@@ -132,7 +132,7 @@ def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, place):
     "text, why",
     [
         ("a." * 40_000 + "b = 1", "a line with too many dots"),
-        (NOTED.replace("00" * 32, "00"), "key must be 16 to 64 bytes"),
+        (NOTED.replace("00" * 32, "00"), "secret must be 16 to 64 bytes"),
         (TABLES.replace("nodes = [1]", "nodes = 'many'"), "'nodes' .* must be a list"),
     ],
 )

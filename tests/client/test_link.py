@@ -100,9 +100,9 @@ def test_a_node_that_does_not_exist_is_named(cluster):
                 ask()
 
 
-def test_wrong_key_is_named(cluster):
+def test_wrong_secret_is_named(cluster):
     with Link("127.0.0.1", cluster.port, cluster.name, b"x" * 32) as link:
-        with pytest.raises(LinkError, match="wrong key"):
+        with pytest.raises(LinkError, match="wrong secret"):
             link.wait_leader(0.5)
 
 

@@ -76,7 +76,7 @@ def test_equal_output_of_all_nodes_is_shown_once(demo):
     ]
 
 
-def test_only_a_holder_of_the_key_can_switch_nodes(demo):
+def test_only_a_holder_of_the_secret_can_switch_nodes(demo):
     with Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
         boots = [node.boots for node in demo.world.nodes.values()]

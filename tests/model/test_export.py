@@ -9,13 +9,13 @@ from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.model import export
 from raftnow.host_ui.model.recording import Note, Recording, Writer, header, pack
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import APPEND, COMMAND, NOOP
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS, Codec
 from raftnow.tools.cli import main as cli
 from tests.portable.network import told
-from tests.random_recording import CLUSTER, KEY, RandomRecording
+from tests.random_recording import CLUSTER, SECRET, RandomRecording
 
 WALL_MS = 1_700_000_000_000
 MAC = bytes.fromhex("020000000007")
@@ -31,14 +31,14 @@ def recorded(path, items):
 
 
 def heard(frame, at_ms=1000, **fields):
-    codec = Codec(cluster_hash(CLUSTER), KeyRing(KEY), 0, 0)
+    codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0, 0)
     return HeardFrame.by(codec, at_ms, frame, **{"ticks_ms": 77, "rssi": -61, "mac": MAC, **fields})
 
 
 def encoded(kind, /, **fields):
     message = told(kind, 3, **fields)
     buf = bytearray(FRAME_MAX)
-    codec = Codec(cluster_hash(CLUSTER), KeyRing(KEY), 3, 1, 1)
+    codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 3, 1, 1)
     return bytes(buf[: codec.encode(message, buf)])
 
 

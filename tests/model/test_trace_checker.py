@@ -8,7 +8,7 @@ from raftnow.host_ui.model import trace_checker
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.trace_checker import TraceChecker
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import set_command
 from raftnow.raft.message import (
     ACK,
@@ -33,7 +33,7 @@ from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.cli.main import app
 from raftnow.tools.sim import campaign, checks
 from tests.portable.network import told
-from tests.random_recording import CLUSTER, KEY
+from tests.random_recording import CLUSTER, SECRET
 
 CLIENT_ID = FIRST_CLIENT_ID
 
@@ -50,8 +50,8 @@ class FrameSequence:
         """A frame of node `src`; `lost`: how many before it were not heard."""
         self.now_ms += 10
         who = src, fields.pop("incarnation", 1)
-        keys = KeyRing(KEY)
-        codec = self._codecs.setdefault(who, Codec(cluster_hash(CLUSTER), keys, *who, 1))
+        secrets = SecretRing(SECRET)
+        codec = self._codecs.setdefault(who, Codec(cluster_hash(CLUSTER), secrets, *who, 1))
         boot = fields.pop("boot", codec.epoch)
         if boot != codec.epoch:
             codec.epoch, codec.seq = boot, 0
@@ -60,7 +60,7 @@ class FrameSequence:
         message = told(kind, src, term, **fields)
         frame = bytearray(FRAME_MAX)
         length = codec.encode(message, frame)
-        clear = in_clear(keys, bytes(frame[:length]))
+        clear = in_clear(secrets, bytes(frame[:length]))
         return HeardFrame(self.now_ms, clear, message, None, ours=src >= CLIENT_ID)
 
 
@@ -256,7 +256,7 @@ def test_faults_alone_cause_no_alarm(seed, until_ms):
     members. In run 126, a client once got a wrong term for the entry that opened its session."""
     world, _ = campaign.prepare(seed)
     config = next(iter(world.nodes.values())).config
-    codec = Codec(cluster_hash(config.cluster), KeyRing(config.key), 0, 0)
+    codec = Codec(cluster_hash(config.cluster), SecretRing(config.secret), 0, 0)
     checker = TraceChecker()
 
     def hear(frame):

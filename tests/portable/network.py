@@ -4,7 +4,7 @@ Runs on CPython and on MicroPython.
 """
 
 from raftnow.raft.acks import reply_if_due
-from raftnow.raft.auth import KeyRing
+from raftnow.raft.auth import SecretRing
 from raftnow.raft.core import Raft
 from raftnow.raft.database import Database, delete_command, set_command
 from raftnow.raft.membership import Configuration, change, change_role
@@ -27,7 +27,7 @@ from raftnow.raft.reads import Reads
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import FRAME_MAX, Codec
 
-KEY = b"0123456789abcdef"
+SECRET = b"0123456789abcdef"
 LONG_MS = 1000  # longer than any timeout or promise
 
 begin_ms = 0  # when a Table begins; run.py may set it
@@ -86,7 +86,7 @@ class Member:
         self.raft.restore(kept["term"], kept["vote"], kept["entries"], kept["snapshot"])
         self.proposals = Proposals(self.raft)
         self.reads = Reads(self.raft)
-        self.codec = Codec(1, KeyRing(KEY), me, 1, 1)
+        self.codec = Codec(1, SecretRing(SECRET), me, 1, 1)
         self.applied = []
 
     def save(self):
@@ -115,7 +115,7 @@ class Table:
         self.now_ms = begin_ms
         self.members = {}
         self.frames = []
-        self.ears = Codec(1, KeyRing(KEY), 0, 1, 1)
+        self.ears = Codec(1, SecretRing(SECRET), 0, 1, 1)
         self.cut = set()  # (src, dst) pairs over which nothing passes
         self.told = []  # (request, code, index) of each OUTCOME
         for me in self.voters:

@@ -37,8 +37,8 @@ def test_a_frame_without_entries_costs_its_seal_only():
         message.term = message.index = (1 << 30) - 1
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
-        to_open = allocated(hearer.keys.open, buf, end, 0)
+        to_open = allocated(hearer.secrets.open, buf, end, 0)
         assert allocated(hearer.decode, buf, length, heard) == to_open, kind
-        to_seal = allocated(sender.keys.seal, buf, end)
+        to_seal = allocated(sender.secrets.seal, buf, end)
         # A seal calculates with numbers whose size depends on what it encrypts.
         assert abs(allocated(sender.encode, message, buf) - to_seal) <= few, kind

@@ -8,7 +8,7 @@ NODE = {
     "role": "node",
     "id": 2,
     "cluster": "demo",
-    "key": "30" * 16,
+    "secret": "30" * 16,
     "voters": [1, 2, 3],
 }
 
@@ -24,7 +24,7 @@ def test_a_node_has_defaults():
     assert (config.id, config.channel) == (2, 1)
     assert config.first.members == ((1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, VOTER, 0))
     assert config.new_machine().get(4) == 0
-    assert config.key == b"0" * 16
+    assert config.secret == b"0" * 16
     assert config.settings.election_min_ms == 150 and config.settings.election_max_ms == 300
 
 
@@ -33,7 +33,7 @@ def test_a_collector_has_only_the_discovery_key():
     raises(ConfigError, Config, values)
     config = Config(values | {"discovery_key": "00" * 32})
     assert (config.channel, config.collector.udp_port) == (6, 5999)
-    assert config.collector.discovery_key == bytes(32) and not hasattr(config, "key")
+    assert config.collector.discovery_key == bytes(32) and not hasattr(config, "secret")
 
 
 def test_an_error_names_the_wrong_setting():
@@ -44,9 +44,9 @@ def test_an_error_names_the_wrong_setting():
         ("id", "2"),
         ("incarnation", 1),
         ("cluster", ""),
-        ("key", "zz"),
-        ("key", "00"),
-        ("key", None),
+        ("secret", "zz"),
+        ("secret", "00"),
+        ("secret", None),
         ("voters", [1, 3]),
         ("voters", [2, 2]),
         ("voters", [2, 999]),
@@ -75,7 +75,7 @@ def test_an_error_names_the_wrong_setting():
 
 
 def test_an_error_names_the_missing_setting():
-    for name in ("id", "cluster", "key"):
+    for name in ("id", "cluster", "secret"):
         values = dict(NODE)
         del values[name]
         assert name in str(raises(ConfigError, Config, values))

@@ -4,7 +4,7 @@ new epoch before."""
 from raftnow.collector.finder import Finder
 from raftnow.raft.database import set_command
 from raftnow.raft.message import COMMITTED, LEADER
-from tests.portable.testbed import KEY, Radio, Testbed
+from tests.portable.testbed import SECRET, Radio, Testbed
 
 END_MS = 2**30
 
@@ -85,7 +85,7 @@ def test_a_collector_begins_new_epochs_too():
     radio.channel = 1
     for go in (None, lambda channel: None):
         epochs.clear()
-        finder = Finder((1,), KEY, 0, radio, bytes, 0, go, go)
+        finder = Finder((1,), SECRET, 0, radio, bytes, 0, go, go)
         for now_ms in range(0, 2 * END_MS, 2**19):  # an epoch ends 2**20 ms before END_MS
             finder.tick(now_ms)
         assert epochs == {0, 1, 2}

@@ -39,7 +39,7 @@ class Generations(Testbed):
         """What `raftnow cluster recover` does with the node that continues."""
         node = self.nodes[number]
         node.off()
-        values = {"id": number, "cluster": "demo", "key": "30" * 16, "generation": generation}
+        values = {"id": number, "cluster": "demo", "secret": "30" * 16, "generation": generation}
         values["voters"] = [[number, node.found().identity[1], 1000 + number]]
         values["promote_ms"] = 500
         node.config = Config(values)

@@ -129,7 +129,7 @@ def test_every_chunk_lost_once_and_sent_twice():
         while table.frames:
             _, dst, frame = table.frames.pop(0)
             end = len(frame) - TAG_SIZE
-            body = bytes(table.members[dst].codec.keys.open(frame, end, 0)[HEADER_SIZE:end])
+            body = bytes(table.members[dst].codec.secrets.open(frame, end, 0)[HEADER_SIZE:end])
             if frame[1] in (SNAPSHOT, SNAPSHOT_ACK) and body not in dropped:
                 dropped.add(body)
                 continue

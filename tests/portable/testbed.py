@@ -6,7 +6,7 @@ from raftnow.firmware.faults import Faults
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.airtime import FAST
 from raftnow.firmware.storage.journal import Journal
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import set_command
 from raftnow.raft.message import (
     COMMITTED,
@@ -26,7 +26,7 @@ from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
 from tests.portable.network import told
 
-KEY = b"0" * 16
+SECRET = b"0" * 16
 CLIENT_ID = 0xE5
 CLIENT = client_name(CLIENT_ID, 77, 1)
 
@@ -58,7 +58,7 @@ class DriverNode:
     def __init__(self, testbed, number, me, voters):
         self.testbed = testbed
         self.number = number
-        values = {"id": me, "cluster": "demo", "key": "30" * 16, "voters": voters}
+        values = {"id": me, "cluster": "demo", "secret": "30" * 16, "voters": voters}
         self.config = Config(values | testbed.settings)
         self.store = MemoryStore()
         self.identity = MemoryIdentity(1000 + number)
@@ -154,7 +154,7 @@ class Testbed:
         self.drop = None
         self.frames = []
         self.done = []
-        self.client_codec = Codec(cluster_hash("demo"), KeyRing(KEY), CLIENT_ID, 77, 1)
+        self.client_codec = Codec(cluster_hash("demo"), SecretRing(SECRET), CLIENT_ID, 77, 1)
 
     def __getitem__(self, number):
         return self.nodes[number]
@@ -255,7 +255,7 @@ class Testbed:
     def made(self, type, src, incarnation=1, **fields):
         """The frame of a node that is not there."""
         return self.sealed(
-            Codec(self.client_codec.cluster, KeyRing(KEY), src, incarnation, 9), type, fields
+            Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, 9), type, fields
         )
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):

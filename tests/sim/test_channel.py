@@ -7,28 +7,28 @@ import pytest
 
 from raftnow.collector.finder import Finder
 from raftnow.firmware.radio.neighbours import Neighbours, decode
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import set_command
 from raftnow.raft.message import ANNOUNCE, COMMITTED, DISCOVER, Message
 from raftnow.raft.wire import Codec
-from raftnow.tools.sim.world import CLUSTER, KEY_HEX, OUTSIDER, World
+from raftnow.tools.sim.world import CLUSTER, OUTSIDER, SECRET_HEX, World
 
-KEY = bytes.fromhex(KEY_HEX)
+SECRET = bytes.fromhex(SECRET_HEX)
 
 
 class Caller:
     """A collector with its Finder. Its router has put it on `channel`; or it `is_free` to use the
-    channel of the nodes. `key`: of the cluster."""
+    channel of the nodes. `secret`: of the cluster."""
 
-    def __init__(self, world, channel, key=KEY, is_free=False):
+    def __init__(self, world, channel, secret=SECRET, is_free=False):
         self.world = world
         self.channel = channel
         world.hear_all(self.hear)
         world.air.station(OUTSIDER, channel)
-        key = KeyRing(key).discovery_key(0)
+        discovery_key = SecretRing(secret).discovery_key(0)
         name = (cluster_hash(CLUSTER),)
         goes = (self.move, self.move) if is_free else (None, None)
-        self.finder = Finder(name, key, 0, self, os.urandom, self.now_ms(), *goes)
+        self.finder = Finder(name, discovery_key, 0, self, os.urandom, self.now_ms(), *goes)
         self.on = True
         self.tick(None)
 
@@ -159,7 +159,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     collector.on = False
     world.run(4000)
     table, message = Neighbours(), Message()
-    codec = Codec(cluster_hash(CLUSTER), KeyRing(KEY), 0xE0, 1)
+    codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
 
     def hear(frame):
         if world.nodes[frame[4]].channel == 1:
@@ -191,8 +191,8 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
 
 
 @pytest.mark.slow
-def test_only_a_holder_of_the_key_can_move_a_cluster():
-    """An attacker plays back all frames, and sends some with another key."""
+def test_only_a_holder_of_the_secret_can_move_a_cluster():
+    """An attacker plays back all frames, and sends some with another secret."""
     world = led(3)
     heard = []
     world.hear_all(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and heard.append(frame))
@@ -202,7 +202,7 @@ def test_only_a_holder_of_the_key_can_move_a_cluster():
     world.run(12000)
     move(world, 3)
     all_on(world, 3, 1000)
-    stranger = Caller(world, 9, key=bytes(32))
+    stranger = Caller(world, 9, secret=bytes(32))
     for channel in (9, 3, 4):
         stranger.move(channel)
         for _ in range(1000):

@@ -35,7 +35,7 @@ class SimulationControl:
 
 
 def opened(open_window, cluster, qtbot, **options):
-    window = open_window(cluster.port, cluster.key, **options)
+    window = open_window(cluster.port, cluster.secret, **options)
     qtbot.waitUntil(lambda: len(window.model.node_ids()) == 5 and window.model.leader() == 1)
     window.guide.stop()
     window.topology.setFocus()

@@ -48,7 +48,7 @@ def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
     """Else Qt would load images, from files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
     with DemoCluster(threaded=True) as cluster:
-        one = open_window(cluster.port, cluster.key)
+        one = open_window(cluster.port, cluster.secret)
         one.recordings = tmp_path
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         fill(one, 3, "lamp", evil)

@@ -35,7 +35,7 @@ def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
 
 
 def test_lessons_are_in_the_menu_and_lead_to_the_next_one(open_window, cluster, qtbot):
-    live = open_window(cluster.port, cluster.key)
+    live = open_window(cluster.port, cluster.secret)
     live.menus[LESSON].actions()[0].trigger()
     first = Window.others[-1]
     qtbot.waitUntil(first.isVisible)

@@ -36,7 +36,7 @@ def open_panels(window):
 
 
 def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluster, kept):
-    one = open_window(cluster.port, cluster.key, preferences=kept())
+    one = open_window(cluster.port, cluster.secret, preferences=kept())
     qtbot.waitUntil(lambda: one.model.leader() == 1)
     assert open_panels(one) == {"database"}
     one.docks.buttons[1].click()
@@ -45,7 +45,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     for name in ("theme", "bigger", "beats"):
         one.actions_by_name[name].trigger()
     one.close()
-    again = open_window(cluster.port, cluster.key, look=None, preferences=kept())
+    again = open_window(cluster.port, cluster.secret, look=None, preferences=kept())
     assert open_panels(again) == {"database", "nodes", "events"}
     assert again.docks.docks["events"].isFloating()
     assert theme.look == theme.LIGHT and again._percent == 110 and not again.topology.moving.beats
@@ -57,7 +57,7 @@ def test_damaged_preferences_are_ignored(open_window, cluster, kept):
     memory = kept()
     with open(memory._settings.fileName(), "wb") as file:
         file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
-    window = open_window(cluster.port, cluster.key, preferences=kept())
+    window = open_window(cluster.port, cluster.secret, preferences=kept())
     assert open_panels(window) == {"database"} and window._percent == 100
 
 
@@ -219,7 +219,7 @@ def test_light_and_dark_are_two_states(open_window, cluster, kept, monkeypatch):
         monkeypatch.setattr(theme, "QGuiApplication", SimpleNamespace(styleHints=lambda: hints))
 
     have(Qt.ColorScheme.Light)
-    window = open_window(cluster.port, cluster.key, look=None, preferences=kept())
+    window = open_window(cluster.port, cluster.secret, look=None, preferences=kept())
     seen = [theme.look.name]
     for _ in range(2):
         window.actions_by_name["theme"].trigger()
@@ -234,7 +234,7 @@ def test_a_new_user_gets_the_tour_and_its_buttons_work(open_window, cluster, qtb
     class SimulationControl:
         kill = start = part = heal = None
 
-    window = open_window(cluster.port, cluster.key, simulated=SimulationControl(), greets=True)
+    window = open_window(cluster.port, cluster.secret, simulated=SimulationControl(), greets=True)
     guide = window.guide
     qtbot.waitUntil(lambda: bool(guide.tour.moral))
     qtbot.waitUntil(lambda: "leads term" in guide.label.text())

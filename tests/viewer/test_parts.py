@@ -26,7 +26,7 @@ async def main(cluster):
 @pytest.fixture
 def window(open_window, tmp_path, qtbot):  # noqa: F811
     with Demo(3, app={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
-        window = open_window(demo.cluster.port, demo.cluster.key, name="demo")
+        window = open_window(demo.cluster.port, demo.cluster.secret, name="demo")
         qtbot.waitUntil(lambda: len(places(window)) == 18)
         qtbot.wait(300)  # the nodes move to their places
         yield window

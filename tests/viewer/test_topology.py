@@ -51,7 +51,7 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
     percent,
 ):
     with Demo(nodes, file=tmp_path / "cluster.toml") as demo:
-        window = open_window(demo.cluster.port, demo.cluster.key, demo.cluster.name)
+        window = open_window(demo.cluster.port, demo.cluster.secret, demo.cluster.name)
         window._scale(percent)
         window.resize(1366, 768)
         qtbot.waitUntil(lambda: len(window.model.nodes) == nodes)

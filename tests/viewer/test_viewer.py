@@ -38,9 +38,9 @@ def open_window(qtbot):
     """Opens windows that have the focus, and closes their links after the test."""
     links = []
 
-    def opened(port, key, name="demo", look=theme.DARK, **settings):
+    def opened(port, secret, name="demo", look=theme.DARK, **settings):
         QApplication.instance().setStyle("Fusion")
-        link = Link("127.0.0.1", port, name, key)
+        link = Link("127.0.0.1", port, name, secret)
         links.append(link)
         window = Window(link, "raftnow", look, perform=perform, **settings)
         qtbot.addWidget(window)
@@ -56,7 +56,7 @@ def open_window(qtbot):
 
 @pytest.fixture
 def window(open_window, cluster, qtbot):
-    one = open_window(cluster.port, cluster.key)
+    one = open_window(cluster.port, cluster.secret)
     qtbot.waitUntil(lambda: one.model.leader() == 1 and len(one.model.places()) == 5)
     qtbot.waitUntil(lambda: column(one, 4).get("4") == "0")
     return one
@@ -142,7 +142,7 @@ def test_the_form_explains_what_is_wrong(window, node, index, value, field, word
 
 def test_names_texts_and_a_full_database(open_window, qtbot):
     with DemoCluster(bytes_max=100, threaded=True) as cluster:
-        one = open_window(cluster.port, cluster.key)
+        one = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
         assert do(one, qtbot, "add", "guests", 2).startswith("✓")
@@ -214,14 +214,14 @@ def test_random_datagrams_do_no_harm(window, qtbot, cluster):
     assert window.model.leader() == 1
 
 
-def test_another_cluster_is_not_reported_as_a_wrong_key(open_window, qtbot, cluster):
-    other = open_window(cluster.port, cluster.key, name="another")
+def test_another_cluster_is_not_reported_as_a_wrong_secret(open_window, qtbot, cluster):
+    other = open_window(cluster.port, cluster.secret, name="another")
     qtbot.waitUntil(lambda: "Only another cluster" in other.error_banner.label.text())
 
 
-def test_a_wrong_key_is_reported(open_window, qtbot, cluster):
-    one = open_window(cluster.port, b"not the key of the nodes.......")
-    qtbot.waitUntil(lambda: "Wrong key" in one.error_banner.label.text())
+def test_a_wrong_secret_is_reported(open_window, qtbot, cluster):
+    one = open_window(cluster.port, b"not the secret of the nodes.......")
+    qtbot.waitUntil(lambda: "Wrong secret" in one.error_banner.label.text())
 
 
 @pytest.mark.slow
@@ -298,7 +298,7 @@ def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
 
 def test_many_frames_at_once_are_not_lost(open_window, qtbot):
     with DemoCluster(nodes=7, threaded=True) as cluster:
-        window = open_window(cluster.port, cluster.key)
+        window = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
         frame = bytes(range(200))
         stop = threading.Event()

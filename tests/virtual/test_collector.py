@@ -13,7 +13,7 @@ from raftnow.firmware.admin import ADMIN_MOVE
 from raftnow.host_ui.client import bridge
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.subscription import Subscription
-from raftnow.raft.auth import KeyRing
+from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import ADMIN_REQUEST, APPEND
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.cluster import VirtualCluster, free_port
@@ -21,8 +21,8 @@ from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
-KEY = b"a key of the tests, 32 bytes...."
-DISCOVERY_KEY = KeyRing(KEY).discovery_key(0)
+SECRET = b"a secret of the tests, 32 bytes."
+DISCOVERY_KEY = SecretRing(SECRET).discovery_key(0)
 ROUTER = {"ssid": "home", "key": "eight letters", "channel": 1}
 
 
@@ -51,7 +51,7 @@ def add_collector(demo, name, link, **options):
 
 def reach(demo, port, host="127.0.0.1"):
     cluster = demo.cluster
-    return Link(host, port, cluster.title, cluster.key)
+    return Link(host, port, cluster.title, cluster.secret)
 
 
 def write(link, value):
@@ -66,7 +66,7 @@ def test_a_collector_is_found_without_an_address(demo, link):
     with reach(demo, demo.cluster.port, "") as finding:
         assert finding.wait_leader(WAIT_S) and finding.host == "127.0.0.1"
         write(finding, 5)
-    with Link("", demo.cluster.port, "another cluster", demo.cluster.key) as other:
+    with Link("", demo.cluster.port, "another cluster", demo.cluster.secret) as other:
         assert not other.run(lambda: other.client.subscription.heard_ms, 1)
 
 
@@ -149,7 +149,7 @@ def air():
 
 
 class Network:
-    """A collector, and clients on hosts that have the key."""
+    """A collector, and clients on hosts that have the secret."""
 
     def __init__(self, air):
         self.air = air
@@ -163,9 +163,9 @@ class Network:
             self.collector.step(now_ms)
         return self.air.told[told:]
 
-    def subscribe(self, address, key=KEY):
+    def subscribe(self, address, secret=SECRET):
         """(a new Subscription, the collector's answer to it)."""
-        subscription = Subscription(key, os.urandom(4))
+        subscription = Subscription(secret, os.urandom(4))
         [(asked, _)] = self.hears((subscription.subscribe(), address))
         assert subscription.challenged(asked)
         return subscription, self.hears((subscription.subscribe(), address))[-1][0]
@@ -198,10 +198,10 @@ def test_a_further_client_ends_no_subscription(air):
 
 
 def test_strangers_are_not_served_and_get_no_long_answers(air):
-    """They do not have the key, but all recorded datagrams of the owner, and may use his
+    """They do not have the secret, but all recorded datagrams of the owner, and may use his
     address."""
     network = Network(air)
-    owner, at_owner, at_thief = Subscription(KEY, b"mine"), ("10.0.0.1", 5), ("10.0.0.9", 5)
+    owner, at_owner, at_thief = Subscription(SECRET, b"mine"), ("10.0.0.1", 5), ("10.0.0.9", 5)
     [(asked, _)] = network.hears((owner.subscribe(), at_owner))
     owner.challenged(asked)
     admin_request = bytes([0x10, ADMIN_REQUEST, 0, 0, 0xE5]) + bytes(30)
@@ -212,8 +212,8 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
         "while he is subscribed"
     )
     network.hears((owner.subscribe(stays=False), at_owner))
-    thief, answer = network.subscribe(at_thief, key=bytes(32))
-    assert answer == protocol.refused(protocol.WRONG_KEY)
+    thief, answer = network.subscribe(at_thief, secret=bytes(32))
+    assert answer == protocol.refused(protocol.WRONG_SECRET)
     tries = [
         thief.subscribe(),
         thief.send(admin_request),
@@ -246,7 +246,7 @@ def test_a_delayed_datagram_is_refused(air):
 def test_a_stolen_signature_gives_no_second_subscription(air):
     """A stranger has the client sign the collector's nonces for many addresses."""
     network = Network(air)
-    client = Subscription(KEY, b"mine")
+    client = Subscription(SECRET, b"mine")
     for port in range(protocol.SUBSCRIBERS_MAX + 1):
         place = ("10.0.0.9", port)
         [(question, _)] = network.hears((protocol.find(7, client.name), place))

@@ -308,7 +308,7 @@ def test_without_micropython_the_error_says_what_to_install(tmp_path, monkeypatc
 
 def test_only_the_owner_can_read_the_files_of_virtual_boards(tmp_path):
     with VirtualBoards(tmp_path) as boards:
-        boards.add("board", {"key": "secret"})
+        boards.add("board", {"secret": "hidden"})
     assert (tmp_path / "board").stat().st_mode & 0o077 == 0
 
 

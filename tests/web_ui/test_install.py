@@ -103,8 +103,8 @@ def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, tm
         if done.returncode == 0:
             break
     assert done.stderr.count("up (0 files sent)") == 3, done.stderr
-    key = file.read_text().split('key = "')[1][:64]
-    assert key not in page.evaluate(
+    secret = file.read_text().split('secret = "')[1][:64]
+    assert secret not in page.evaluate(
         "JSON.stringify([localStorage, sessionStorage, document.cookie])"
     )
 

@@ -3,7 +3,8 @@
 Boards on USB:
     flash.py        makes a cluster of new boards
     update.py       gives all boards new firmware, one at a time
-    rekey.py        gives all boards a new key
+    secret_rotation.py
+                    rotates the cluster secret
     ports.py        finds the serial ports with boards
     chip.py         a chip's bootloader, through esptool: reads and writes its flash
     serial.py       a board that runs MicroPython, through mpremote: files, code, restarts

@@ -247,7 +247,7 @@ class Flash:
             raise ClusterError("%s: %s" % (self._path, error))
         cluster.save(self._path)
         if is_new:
-            self._talk.say(str(self._path), "made, with a new key: keep it, and keep it secret")
+            self._talk.say(str(self._path), "made, with a new secret: keep it, and do not share it")
         return cluster
 
     def _make_collector(self, cluster, chip):
@@ -295,7 +295,7 @@ class Flash:
                     self._blank.add(entry.chip)
             count = provision.provision(board, files, config)
             entry.is_ready = True
-            entry.key_number = (config["key_number"] + ("next_key" in config)) % 16
+            entry.secret_number = (config["secret_number"] + ("next_secret" in config)) % 16
             self._save_entry(entry)
             board.restart()
             line = board.wait_for(_UP[entry.role], _START_S)
@@ -329,7 +329,7 @@ class Flash:
 
 
 def new_cluster(name):
-    """A Cluster with a new key and no boards."""
+    """A Cluster with a new secret and no boards."""
     return Cluster.create(name, [], host="", settings={"planned_voters": 5})
 
 

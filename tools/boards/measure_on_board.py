@@ -25,7 +25,7 @@ _MARK = b"raftnow measure"
 _FIRST_MS = 5000  # wait this long for the first frame
 _NEXT_MS = 500  # and this long for each further one
 _SEND_MS = 10_000
-_OWN = {"id": 1, "cluster": "measure", "key": "00" * 16, "voters": [1, 2, 3]}
+_OWN = {"id": 1, "cluster": "measure", "secret": "00" * 16, "voters": [1, 2, 3]}
 
 
 class _Forgetful(Store):

@@ -117,7 +117,7 @@ def recover(
 
 
 @members.command()
-def rekey(
+def rotate_secret(
     port: Ports = None,
     lost: Annotated[
         list[int] | None,
@@ -125,14 +125,14 @@ def rekey(
     ] = None,
     cluster: ClusterFile = "",
 ):
-    """Give all boards a new key, one after another. The cluster keeps working.
+    """Give all boards a new secret, one after another. The cluster keeps working.
 
     This changes the boards that are on USB now. Connect the others later, and
-    run it again. When all boards have the new key, the old one stops working.
+    run it again. When all boards have the new secret, the old one stops working.
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
-    from raftnow.tools.boards.rekey import change_key
+    from raftnow.tools.boards.secret_rotation import run_rotation
     from raftnow.tools.boards.update import AtPort
 
     loaded = Cluster.load(cluster)
@@ -140,7 +140,7 @@ def rekey(
     with Talk() as talk:
         run = module.Flash(cluster, talk)
         boards = [AtPort(port, loaded, run) for port in chosen]
-        change_key(cluster, boards, lambda text: talk.say(loaded.name, text), lost or ())
+        run_rotation(cluster, boards, lambda text: talk.say(loaded.name, text), lost or ())
 
 
 @members.command()
@@ -175,4 +175,4 @@ def _list(boards):
     return ", ".join(str(board.id or "the collector") for board in boards)
 
 
-group.add_typer(members, name="cluster", help="Change the cluster's nodes, channel or key.")
+group.add_typer(members, name="cluster", help="Change the cluster's nodes, channel or secret.")

@@ -130,7 +130,7 @@ def measure(port: Ports = None):
     """Measure how fast boards are. It takes a minute, and no data is lost.
 
     With two boards, it also measures the radio between them. The results
-    are saved in a file. Please send it to us: it contains no key, password,
+    are saved in a file. Please send it to us: it contains no secret, password,
     name or data.
     """
     from raftnow.tools.boards import measure as measuring
@@ -143,7 +143,7 @@ def measure(port: Ports = None):
     for name, figures in report.items():
         say("%s\n%s" % (name, "\n".join("  %s: %s" % pair for pair in figures.items())))
     path = measuring.save(report)
-    progress("please send us the file %s: it contains no key, password, name or data" % path)
+    progress("please send us the file %s: it contains no secret, password, name or data" % path)
 
 
 @group.command()

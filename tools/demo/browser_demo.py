@@ -57,8 +57,8 @@ class BrowserDemo:
         self.world = LiveWorld(self.cluster, SEED, self._output.say)
         cable: list[End] = []
         self._collector = SimulatedCollector(self.cluster, self.world, End(cable))
-        title, key = self.cluster.title, self.cluster.key
-        self._link = Link("here", 0, title, key, udp=End(cable))
+        title, secret = self.cluster.title, self.cluster.secret
+        self._link = Link("here", 0, title, secret, udp=End(cable))
         self._live = Live(title, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, perform)
         self._refresh_s = 0.0

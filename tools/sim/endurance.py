@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from raftnow.collector.finder import Finder
 from raftnow.firmware.membership import peers
 from raftnow.firmware.radio import channels
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.tools.sim.faults import demand, flood, jump_clock, settle
 from raftnow.tools.sim.workload import Workload
@@ -109,9 +109,9 @@ class Endurance:
         radio = SimpleNamespace(
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
         )
-        key = KeyRing(config.key).discovery_key(0)
-        keys = [cluster_hash(config.cluster)], key, config.key_number
-        finder = Finder(*keys, radio, self._random.randbytes, int(world.now_ms), None, None)
+        discovery_key = SecretRing(config.secret).discovery_key(0)
+        identity = [cluster_hash(config.cluster)], discovery_key, config.secret_number
+        finder = Finder(*identity, radio, self._random.randbytes, int(world.now_ms), None, None)
         end_ms = world.now_ms + _COLLECTOR_MS
 
         def hear(frame):

@@ -116,8 +116,8 @@ class Faults:
             self.world.slow(me, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000)
 
     def kind_replays(self, strength):
-        """In every run, an attacker without the key plays back frames, also after everything else
-        is repaired. And frames come late, also to nodes that were out of reach when they were
+        """In every run, an attacker without the secret plays back frames, also after everything
+        else is repaired. And frames come late, also to nodes that were out of reach when they were
         sent."""
         self._play_back(200 - 180 * strength)
         self._every(3000 - 2700 * strength, self._deliver_late, self._anyone)

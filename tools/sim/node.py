@@ -16,7 +16,7 @@ from raftnow.firmware.driver import Driver
 from raftnow.firmware.faults import Faults
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ringstore import RingStore
-from raftnow.raft.auth import KeyRing, cluster_hash
+from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, Message, identity
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
@@ -190,8 +190,8 @@ def watched(machine, heard):
 
 def codec_of(config, *station):
     """The Codec of a station in this cluster. `station`: its id, incarnation and epoch."""
-    keys = KeyRing(config.key, config.key_number)
-    return Codec(cluster_hash(config.cluster), keys, *station)
+    secrets = SecretRing(config.secret, config.secret_number)
+    return Codec(cluster_hash(config.cluster), secrets, *station)
 
 
 def reader(config):

@@ -31,7 +31,7 @@ from raftnow.tools.sim.timing import AWAKE_MS, SLEEPS, Timing
 
 CLUSTER = "simulated"
 OUTSIDER = b"\x02client"[:6]
-KEY_HEX = "5a" * 32
+SECRET_HEX = "5a" * 32
 BOOT_SPREAD_MS = 200  # the first nodes are switched on within this time
 _REMEMBERED = 100_000  # frames that an attacker can play back: those of about an hour
 _AGAIN_US = 100  # the shortest time between two steps of a node
@@ -92,7 +92,7 @@ class World(Actions):
         voters = min(nodes, voters)
         self._settings = {
             "cluster": CLUSTER,
-            "key": KEY_HEX,
+            "secret": SECRET_HEX,
             "voters": [[me, 1, chip_of(_mac(me))] for me in range(1, voters + 1)],
             **(settings or {}),
         }

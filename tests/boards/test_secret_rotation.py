@@ -1,4 +1,5 @@
-"""`raftnow cluster rekey`: a board was stolen, so the others get a new key while they work."""
+"""`raftnow cluster rotate-secret`: a board was stolen, so the others get a new secret while they
+work."""
 
 import threading
 import time
@@ -19,7 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
 
 class Writer(threading.Thread):
-    """A program that writes all the time. Nobody gives it the new key."""
+    """A program that writes all the time. Nobody gives it the new secret."""
 
     def __init__(self, cluster):
         super().__init__()
@@ -46,37 +47,37 @@ class Writer(threading.Thread):
         self.join()
 
 
-def test_a_stolen_board_cannot_use_the_cluster_after_a_key_change():
-    with VirtualCluster("rekeyed", 4) as demo:
+def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
+    with VirtualCluster("rotated", 4) as demo:
         boards, file = demo.boards, demo.boards.directory / "cluster.toml"
         stolen = Cluster.load(file)
 
-        def rekey(*ports, lost=()):
+        def rotate_secret(*ports, lost=()):
             words = [word for port in ports for word in ("--port", boards.port(port))]
             words += [word for node in lost for word in ("--lost", str(node))]
-            command = ["cluster", "rekey", "--cluster", str(file), *words]
+            command = ["cluster", "rotate-secret", "--cluster", str(file), *words]
             return CliRunner().invoke(cli.app, command)
 
         with Writer(Cluster.load(file)) as writer:
-            # Node 4 is stolen when it has the next key.
+            # Node 4 is stolen when it has the next secret.
             for ports, lost, left in (
-                (["node4"], (), "new key yet: 1, 2, 3."),
-                (["node1"], (4,), "new key yet: 2, 3."),
+                (["node4"], (), "new secret yet: 1, 2, 3."),
+                (["node1"], (4,), "new secret yet: 2, 3."),
                 (["node2", "node3"], (), "plug in the collector"),
             ):
-                done = rekey(*ports, lost=lost)
+                done = rotate_secret(*ports, lost=lost)
                 assert isinstance(done.exception, BoardError) and left in str(done.exception)
                 with Link.to(stolen) as thief:
                     assert thief.set(thief.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
-            done = rekey("collector")
+            done = rotate_secret("collector")
             assert done.exit_code == 0, done.output
-            assert "all boards use the new key" in done.output
+            assert "all boards use the new secret" in done.output
             changed = time.monotonic()
             wait_until(lambda: writer.written[-1] > changed + 1)
         gaps = [b - a for a, b in zip(writer.written, writer.written[1:], strict=False)]
         print("longest gap %.1f s, %d writes" % (max(gaps), len(gaps)))
-        with Link(stolen.host, stolen.port, stolen.title, stolen.key) as thief:
-            with pytest.raises(LinkError, match="wrong key"):
+        with Link(stolen.host, stolen.port, stolen.title, stolen.secret) as thief:
+            with pytest.raises(LinkError, match="wrong secret"):
                 thief.wait_leader(10)
         for node in (1, 2, 3):
             boards.kill(demo.board(node))
@@ -85,5 +86,5 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_key_change():
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
             assert link.run(lambda: {1, 2, 3} <= link.client.nodes.keys(), WAIT_S)
             for node in (1, 2, 3):
-                assert link.read(node, 10, STALE, COUNTS).values["key"] > 0, "node 4 is heard"
+                assert link.read(node, 10, STALE, COUNTS).values["secret"] > 0, "node 4 is heard"
             assert 4 not in link.client.nodes

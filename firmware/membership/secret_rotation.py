@@ -1,0 +1,43 @@
+"""Changes the cluster secret: `raftnow cluster rotate-secret` brings the next secret to each board
+by cable.
+
+A node that has both secrets sends with the old one, until it hears an authentic frame with the next
+one: then all nodes have that. It deletes the old secret, and its own frames tell the others to do
+the same. The secret itself is never sent by radio.
+"""
+
+from binascii import crc32
+
+from raftnow.raft.auth import SecretRing
+
+_SECRET_NUMBERS = 16
+_MARK = "key"
+
+
+class RotatingSecretRing(SecretRing):
+    """The secrets of `config`, a firmware.config.Config with a `next_secret`. `numbers`: a
+    firmware.storage.nvs.Numbers, where this node saves that it has changed its secret."""
+
+    def __init__(self, config, numbers):
+        super().__init__(config.secret, config.secret_number)
+        self._next = (config.secret_number + 1) % _SECRET_NUMBERS
+        self._numbers = numbers
+        self._mark = crc32(config.next_secret) & 0x3FFFFFFF
+        self.add(self._next, config.next_secret)
+        if numbers.get(_MARK) == self._mark:
+            self._change()
+
+    def open(self, frame, end, secret_number):
+        clear = super().open(frame, end, secret_number)
+        if clear is not None and secret_number != self.secret_number:
+            self._numbers.set(_MARK, self._mark)
+            self._change()
+        return clear
+
+    def _change(self):
+        """Delete the old secret, and send with the next one."""
+        secret = self._secrets[self._next]
+        self._secrets.clear()
+        self._seals.clear()
+        self.secret_number = self._next
+        self.add(self._next, secret)
