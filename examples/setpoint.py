@@ -24,8 +24,8 @@ async def main(cluster):
     while True:
         is_up = button.value() == 1
         if was_up and not is_up:
-            outcome = await cluster.add(PLACE, 1)
-            if not outcome:
-                print("not raised:", outcome)
+            result = await cluster.add(PLACE, 1)
+            if not result:
+                print("not raised:", result)
         was_up = is_up
         await asyncio.sleep(0.02)  # by then, the contact does not bounce any more

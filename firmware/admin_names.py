@@ -1,7 +1,7 @@
 """Descriptions of the codes in `firmware.admin`, for people. Boards do not load this."""
 
 from raftnow.firmware import admin
-from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.results import RESULT_TEXTS
 
 ADMIN_TEXTS = {
     admin.ADMIN_TRANSFER: "transfer leadership",
@@ -42,8 +42,8 @@ PART_TEXTS = {
     admin.FIRMWARE: "patch number and source hashes",
 }
 
-# Every code that an OUTCOME frame can carry.
-RESULT_TEXTS = OUTCOME_TEXTS | {
+# Every code that a RESULT frame can carry.
+ALL_RESULT_TEXTS = RESULT_TEXTS | {
     admin.NOT_A_VOTER: "rejected: that node is no voter that could take over",
     admin.BAD_ADMIN_REQUEST: "rejected: this firmware does not know the admin request",
     admin.BAD_CHANGE: (

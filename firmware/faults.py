@@ -65,7 +65,7 @@ class Faults:
         return getattr(self._radio, name)
 
     def inject(self, raft, message):
-        """Begin the fault that the FAULT `message` asks for. Returns the outcome for the client (of
+        """Begin the fault that the FAULT `message` asks for. Returns the result for the client (of
         raft.message)."""
         if len(message.data) < _HEAD:
             return admin.BAD_ADMIN_REQUEST
@@ -124,8 +124,8 @@ class Faults:
     def send(self, frame):
         """As `Radio.send`. Frames that the node loses count as sent."""
         kind, dst = frame[1], frame[5]
-        if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.OUTCOME):
-            self._answered = self._next is not None and kind == codes.OUTCOME
+        if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.RESULT):
+            self._answered = self._next is not None and kind == codes.RESULT
         elif self._is_lost(self._mute):
             return True
         return self._radio.send(frame)

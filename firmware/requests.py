@@ -64,7 +64,7 @@ class Requests:
             return  # nodes expect no answer, and repeat the admin request if necessary
         if code == codes.ACCEPTED:
             self._accepted = asker
-        self._replica.proposals.send_outcome(asker, code, 0, 0)
+        self._replica.proposals.send_result(asker, code, 0, 0)
 
     def _handle(self, message):
         """Only the leader can change the cluster."""
@@ -123,7 +123,7 @@ class Requests:
             if code == codes.COMMITTED:
                 self._send_status(dst, request, part, offset, replica.raft.now_ms)
             else:
-                replica.proposals.send_outcome(asker, code, 0, 0)
+                replica.proposals.send_result(asker, code, 0, 0)
 
         replica.reads.begin(done, message.level, asker)
 

@@ -6,14 +6,14 @@
     fence      field u8, value u32; present if `waiting` has 0x80 set
     shared     the cluster metadata: five fields, u32 each, 0 at first
     image      shared, then for each session, the longest open first: id u32, client, oldest u32,
-               used u32, count u8, then for each outcome that is kept: place u8, outcome u8, index
+               used u32, count u8, then for each result that is kept: place u8, result u8, index
                u32
 
 A session is opened by an entry of the log, and its id is that entry's index. So ids are never used
 again, and a command of a closed session is never taken for one of a newer session. A client numbers
 its commands from 1 on, and has at most WINDOW of them under way. Several commands can share an
-entry; their numbers are in a row. The client still waits for outcomes from number `sequence` -
-`waiting` on. The table keeps these outcomes: a repeat is answered from it, and not applied again.
+entry; their numbers are in a row. The client still waits for results from number `sequence` -
+`waiting` on. The table keeps these results: a repeat is answered from it, and not applied again.
 
 A fence makes the commands of its entry conditional: they are applied only if that field of the
 cluster metadata has that value at this point of the log. Otherwise their result is FENCED.
@@ -31,11 +31,11 @@ from raftnow.raft.message import (
     COMMITTED,
     COUNTER_LIMIT,
     FENCED,
+    INDETERMINATE,
     NO_SESSION,
     OPEN_SESSION,
     SESSION_COMMAND,
     SHARED,
-    UNKNOWN,
     const,
 )
 
@@ -51,7 +51,7 @@ _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
 _RESULT = const(5)
 _SHARED_SIZE = const(20)
-_RECORD = const(20)  # without the outcomes
+_RECORD = const(20)  # without the results
 
 
 def client_name(src: int, incarnation: int, epoch: int) -> bytes:
@@ -106,14 +106,14 @@ class _Session:
     def __init__(self, number: int, client: bytes) -> None:
         self.id = number
         self.client = client
-        self.oldest = 1  # outcomes of lower numbers are forgotten
+        self.oldest = 1  # results of lower numbers are forgotten
         self.used = number  # index of its last entry
         self.results = bytearray(_RESULT * WINDOW)
 
-    def outcome(self, sequence: int) -> tuple[int, int]:
-        """(outcome, index) of a command; (0, 0): not applied yet; (UNKNOWN, 0): forgotten."""
+    def result(self, sequence: int) -> tuple[int, int]:
+        """(result, index) of a command; (0, 0): not applied yet; (INDETERMINATE, 0): forgotten."""
         if sequence < self.oldest:
-            return UNKNOWN, 0
+            return INDETERMINATE, 0
         at = sequence % WINDOW * _RESULT
         if sequence >= self.oldest + WINDOW or not self.results[at]:
             return 0, 0
@@ -136,9 +136,9 @@ class Sessions:
         self.shared: tuple[int, ...] = (0, 0, 0, 0, 0)
 
     def apply(self, index: int, kind: int, data: bytes) -> int | None:
-        """Apply the entry at `index`; return the outcome of its last command, None if it has none.
+        """Apply the entry at `index`; return the result of its last command, None if it has none.
 
-        A repeat returns the outcome of the first copy. NO_SESSION: the command was not applied.
+        A repeat returns the result of the first copy. NO_SESSION: the command was not applied.
         """
         if kind == COMMAND:
             return self.machine.apply(data)
@@ -169,18 +169,19 @@ class Sessions:
         while at < size and sequence < last:
             begin = at + 1
             at = begin + data[at]
-            code, _ = session.outcome(sequence)
+            code, _ = session.result(sequence)
             if code == 0:
                 code = FENCED if is_fenced else self.machine.apply(data[begin:at])
                 pack_into("<BI", session.results, sequence % WINDOW * _RESULT, code, index)
             sequence += 1
         return code
 
-    def outcome(self, number: int, sequence: int) -> tuple[int, int]:
-        """(outcome, index) of command `sequence` in session `number`. (0, 0): not applied yet;
-        (UNKNOWN, 0): forgotten, as the client no longer waits for it; (NO_SESSION, 0): closed."""
+    def result(self, number: int, sequence: int) -> tuple[int, int]:
+        """(result, index) of command `sequence` in session `number`. (0, 0): not applied yet;
+        (INDETERMINATE, 0): forgotten, as the client no longer waits for it; (NO_SESSION, 0):
+        closed."""
         session = self._find(number)
-        return (NO_SESSION, 0) if session is None else session.outcome(sequence)
+        return (NO_SESSION, 0) if session is None else session.result(sequence)
 
     def of_client(self, client: bytes) -> int:
         """Id of the session that `client` (7 bytes) has open, 0 if none."""

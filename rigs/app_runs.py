@@ -15,7 +15,7 @@ from random import Random
 from raftnow.firmware.gateway import entities, gateway
 from raftnow.firmware.storage import nvs
 from raftnow.raft.message import ADMIN_REQUEST, FORWARD, LEADER
-from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.boards.apps import pack
 from raftnow.tools.demo.gateway import gateway_settings
@@ -303,7 +303,7 @@ class FuzzedWorld(AppWorld):
             facts = "the gateway of node %d has raised an exception" % self.failed_gateway
             raise self.violation("no node fails", facts)
         broker = self.broker
-        given_up = tuple(OUTCOME_TEXTS[code] for code in entities._AGAIN)
+        given_up = tuple(RESULT_TEXTS[code] for code in entities._AGAIN)
         for topic, text in broker.said:
             self.note("late_change", topic == _TOPIC + "result" and text.endswith(given_up))
         broker.said.clear()

@@ -26,7 +26,7 @@ from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import Database, add_command, delete_command, set_command
 from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VOTER, Message
 from raftnow.raft.names import TYPE_NAMES
-from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.memory_store import MemoryStore
 from raftnow.tools.sim.rng import Rng
@@ -319,7 +319,7 @@ def test_a_state_machine_survives_every_command_and_image(machine, data):
     for command in data.draw(st.lists(nearly(known), max_size=9)):
         before = one.snapshot()
         code = one.apply(command)
-        assert code in OUTCOME_TEXTS and (code == COMMITTED or one.snapshot() == before)
+        assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
     machine().restore(one.snapshot())  # whatever was applied, a node can start again
     image = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()

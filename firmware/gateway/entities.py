@@ -6,7 +6,7 @@ cluster's name:
     raftnow/CLUSTER/database/lamp/set  send a new value here
     raftnow/CLUSTER/node/3             the state of node 3, as JSON
     raftnow/CLUSTER/leader             the node that leads, or "none"
-    raftnow/CLUSTER/result             the outcome of the last change
+    raftnow/CLUSTER/result             the result of the last change
 
 The broker keeps a change until it is committed: if this node dies before, the next one gets it.
 Changes are made one at a time, in the order of their arrival.
@@ -20,7 +20,7 @@ from raftnow.firmware.gateway.mqtt import COMMAND_OPTIONS, STATE_OPTIONS, WANTED
 from raftnow.raft import message as codes
 from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_place, set_command
 from raftnow.raft.message import const
-from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.results import RESULT_TEXTS
 
 _GONE_S = const(10)  # if no node serves by then, the broker says "offline", and forgets changes
 _LATE_MS = const(10_000)  # a change that is not made by then is dropped: later, it would surprise
@@ -34,7 +34,7 @@ _MESSAGES_A_TURN = const(4)  # then the cluster's frames get their turn
 _LEVEL_MAX = 3 * NAME_MAX  # characters of a key in a topic, if each byte is escaped
 _STALE_MAX = const(64)  # retained topics that wait to be corrected; a resync finds the others
 _RESYNC_MS = const(30_000)  # at least from one resync to the next
-_AGAIN = (codes.NO_LEADER, codes.BUSY, codes.UNKNOWN)
+_AGAIN = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
 _OPTIONS: dict[str, dict] = {
     "switch": {"payload_on": "1", "payload_off": "0"},
@@ -325,7 +325,7 @@ class BrokerConnection:
             self._is_proposed = False
             self._ask_ms = now_ms + _AGAIN_MS
         else:
-            self._finish(OUTCOME_TEXTS[result])
+            self._finish(RESULT_TEXTS[result])
 
     def _propose(self, name: str, text: str | None) -> None:
         try:

@@ -2,15 +2,15 @@
 
 Sans-IO, as the core: no socket and no clock. `datagram` and `tick` take the datagrams of the
 collector, and the time in ms. `outgoing` returns the datagrams to send, `heard` the frames that
-were heard, and `finished` the commands that have an outcome. `host_ui/client/link.py` has the
+were heard, and `finished` the commands that have a result. `host_ui/client/link.py` has the
 socket.
 
 A client holds the cluster secret, but it is not a member: it never votes, and no node waits for it.
 It draws a random id from 0xE0 to 0xFE, and a random incarnation. If it hears another client with
 the same id, it draws a new one.
 
-requests.py   one command or read, and its outcome
-commands.py   sends changes and admin requests until their outcome is known
+requests.py   one command or read, and its result
+commands.py   sends changes and admin requests until their result is known
 reads.py      reads from nodes, and chooses which one to poll next
 """
 
@@ -40,8 +40,8 @@ from raftnow.raft.message import (
     FIRST_CLIENT_ID,
     LINEARIZABLE,
     NOBODY,
-    OUTCOME,
     PIECE,
+    RESULT,
     STATUS,
     Message,
 )
@@ -201,8 +201,9 @@ class Client:
         return self._start(node, now_ms, command_text(data), data=data, any_node=node is None)
 
     def retry(self, command: Command, node: int | None, now_ms: int) -> None:
-        """Send a `command` that ended UNSURE again, to node `node` (None: any node). It keeps its
-        number, so it is applied only once. Raises ValueError if it is too late for that."""
+        """Send a `command` that ended STATE_INDETERMINATE again, to node `node` (None: any node).
+        It keeps its number, so it is applied only once. Raises ValueError if it is too late for
+        that."""
         self._commands.retry(command, node, now_ms)
 
     def admin_request(self, node: int, operation: int, target: int, now_ms: int) -> Command:
@@ -347,11 +348,11 @@ class Client:
         elif message.dst == self.id:
             if message.type == STATUS:
                 heard.database = self._reads.answered(message, len(heard.frame), now_ms)
-            elif message.type == OUTCOME:
+            elif message.type == RESULT:
                 to = (message.dst_incarnation, message.dst_epoch)
                 is_ours = to == (self.codec.incarnation, self.codec.epoch)
                 if is_ours and not self._reads.refused(message, now_ms):
-                    self._commands.outcome(message, now_ms)
+                    self._commands.result(message, now_ms)
 
     def _change_id(self, now_ms):
         """Another client has our id: draw a new one."""

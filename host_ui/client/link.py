@@ -26,7 +26,7 @@ from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.host_ui.client.database import CHANGES
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.reads import HEARD_LATELY_MS
-from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE
+from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
 from raftnow.host_ui.client.simulated import Clock
 from raftnow.raft.message import LINEARIZABLE, REMOVED
 
@@ -340,7 +340,7 @@ class Link:
 
     def change(self, node, data, timeout_s):
         """Send `data`, a command of the state machine, to node `node` (None: any node); wait for
-        the outcome, and return the Command.
+        the result, and return the Command.
 
         If the named node does not answer within 5 s, other nodes are asked. The change is still
         applied only once. Raises LinkError if the collector does not answer or there is no leader.
@@ -351,7 +351,7 @@ class Link:
             command.patience_ms = 1000 * timeout_s
         self._end(command, timeout_s)
         left_s = timeout_s - (self.now_ms() - began_ms) / 1000
-        if command.state == UNSURE and node is not None and left_s > 0:
+        if command.state == STATE_INDETERMINATE and node is not None and left_s > 0:
             self.client.retry(command, None, self.now_ms())
             command.patience_ms = 1000 * left_s
             self._end(command, left_s)

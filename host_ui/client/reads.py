@@ -26,7 +26,7 @@ from raftnow.host_ui.client.database import contents, database_of
 from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_node
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
-from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
@@ -171,11 +171,11 @@ class Reads:
                 self._ask(reading, now_ms)
 
     def refused(self, message: Message, now_ms: int) -> bool:
-        """Take an OUTCOME; False if it does not answer a read."""
+        """Take a RESULT; False if it does not answer a read."""
         reading = self._pending.get(message.request)
         if reading is None or reading.node != message.src:
             return False
-        reading.reason = OUTCOME_TEXTS.get(message.code, "code %d" % message.code)
+        reading.reason = RESULT_TEXTS.get(message.code, "code %d" % message.code)
         self._end(reading, REFUSED, now_ms)
         return True
 

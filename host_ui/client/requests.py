@@ -11,9 +11,9 @@ SENT = "sent"
 IN_LOG = "accepted"
 DONE = "committed"
 REFUSED = "rejected"
-UNSURE = "unknown"
+STATE_INDETERMINATE = "indeterminate"
 T = TypeVar("T")
-_FINAL = (DONE, REFUSED, UNSURE)
+_FINAL = (DONE, REFUSED, STATE_INDETERMINATE)
 
 
 def check_node(node: int) -> None:
@@ -48,12 +48,12 @@ class Command:
     operation: int = 0
     # the data of a FAULT; `operation` is then its kind (firmware.faults)
     fault: bytes | None = None
-    code: int = 0  # of the last outcome
+    code: int = 0  # of the last result
     session: int = 0  # the session that it belongs to; 0: none yet
     sequence: int = 0  # its number in that session
     copies: int = 0  # how often it was sent
     nodes_asked: int = 1  # how many were asked so far; a node that restarted counts again
-    patience_ms: float = 5000  # how long to wait for the outcome
+    patience_ms: float = 5000  # how long to wait for the result
     any_node: bool = False  # True: no node was named, so any may be asked
     is_answered: bool = False  # `node` has answered since it was last asked
 

@@ -11,7 +11,7 @@ SILENT = "silent"
 BACK = "back"
 FAILURE = "app"  # a problem of a node's app
 ALARM = "alarm"
-NOTE = "note"  # from this host: the outcome of a command, or a fault that somebody caused
+NOTE = "note"  # from this host: the result of a command, or a fault that somebody caused
 
 
 @dataclass(slots=True, frozen=True)

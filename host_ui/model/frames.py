@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from raftnow.firmware.admin_names import ADMIN_TEXTS, PART_TEXTS, RESULT_TEXTS
+from raftnow.firmware.admin_names import ADMIN_TEXTS, ALL_RESULT_TEXTS, PART_TEXTS
 from raftnow.host_ui.client.client import HeardFrame
 from raftnow.host_ui.client.database import entry_text
 from raftnow.host_ui.model.filter import Filter
@@ -18,8 +18,8 @@ from raftnow.raft.message import (
     GRANTED,
     HELLO,
     NOBODY,
-    OUTCOME,
     PRE_VOTE,
+    RESULT,
     SNAPSHOT,
     SNAPSHOT_ACK,
     SUCCESS,
@@ -113,8 +113,8 @@ def _details(message):
         return log + (", asked by the leader" if message.flags & TRANSFER else "")
     if message.type == VOTE:
         return ": yes" if message.flags & GRANTED else ": no"
-    if message.type == OUTCOME:
-        return ": " + RESULT_TEXTS.get(message.code, f"code {message.code}")
+    if message.type == RESULT:
+        return ": " + ALL_RESULT_TEXTS.get(message.code, f"code {message.code}")
     if message.type == CATCH_UP:
         last = message.prev_index + len(message.entries)
         return " %d..%d after term %d" % (message.prev_index + 1, last, message.prev_term)
@@ -161,7 +161,7 @@ def _said(message, name):
     if name == "role" and value < len(ROLE_NAMES):
         return "%d  %s" % (value, ROLE_NAMES[value])
     if name == "code":
-        return "%d  %s" % (value, RESULT_TEXTS.get(value, "unknown code"))
+        return "%d  %s" % (value, ALL_RESULT_TEXTS.get(value, "unknown code"))
     return str(value)
 
 

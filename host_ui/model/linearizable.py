@@ -6,18 +6,18 @@ place alone, it is true for the whole history, so each place is checked alone. T
 and Gong (1993) tries each operation that may have been next. As Lowe (2017) proposed, it remembers
 the states that it has seen. After `states_max` states, it gives up, and the place is "undecided".
 
-An operation with an unknown outcome may take effect at any time after its call, or never. One that
-was rejected had no effect. MISMATCH, OVERFLOW and NOT_A_NUMBER are answers of the state machine, so
-they also tell something about the value.
+An operation with an indeterminate result may take effect at any time after its call, or never. One
+that was rejected had no effect. MISMATCH, OVERFLOW and NOT_A_NUMBER are answers of the state
+machine, so they also tell something about the value.
 
 A stale read may return any older state. But until it restarts, a node never goes back to an older
 state than in the read before.
 
 A history as text:
 
-    # called and returned (us), client, operation, place, arguments, outcome
+    # called and returned (us), client, operation, place, arguments, result
     1000 2500 viewer set 3 34 committed
-    1200 - cli cas 3 34 35 unknown
+    1200 - cli cas 3 34 35 indeterminate
     4000 4700 cli cas 3 34 36 mismatch
     5000 5800 cli set 3 7 no 17
     7000 7900 viewer read all lease = 0=0 1=0 2=0 3=33 4=0
@@ -37,20 +37,20 @@ from raftnow.host_ui.client.database import Place, Value, value_text
 from raftnow.raft.database import Database
 from raftnow.raft.message import (
     COMMITTED,
+    INDETERMINATE,
     LEASE,
     LINEARIZABLE,
     MISMATCH,
     NOT_A_NUMBER,
     OVERFLOW,
     STALE,
-    UNKNOWN,
 )
 
 STATES_MAX = 500_000
 SHOWN_MAX = 12  # operations in the explanation of a violation
 _CODE_WORDS = {
     COMMITTED: "committed",
-    UNKNOWN: "unknown",
+    INDETERMINATE: "indeterminate",
     MISMATCH: "mismatch",
     OVERFLOW: "overflow",
     NOT_A_NUMBER: "not-a-number",
@@ -63,10 +63,10 @@ class Operation:
 
     `client`: one word. `kind`: set, add, cas, delete or read. `arguments`: the value of a set, the
     number of an add, the expected and the new value of a cas. `place`: None: a read of the whole
-    database. `code` (raft/message.py): if it is UNKNOWN, `returned_us` is None; from REJECTED on,
-    the operation had no effect. `value`: the result of a read; {place: value} for the whole
-    database. Values are int, str, or None for an empty place. With `level` STALE, `node` is the
-    one that answered, and `boot` counts its restarts.
+    database. `code` (raft/message.py): if it is INDETERMINATE, `returned_us` is None; from REJECTED
+    on, the operation had no effect. `value`: the result of a read; {place: value} for the whole
+    database. Values are int, str, or None for an empty place. With `level` STALE, `node` is the one
+    that answered, and `boot` counts its restarts.
     """
 
     client: str
@@ -218,7 +218,7 @@ class _Step:
     @classmethod
     def of(cls, operation: Operation) -> "_Step":
         returned = inf if operation.returned_us is None else operation.returned_us
-        changes = operation.kind != "read" and operation.code in (COMMITTED, UNKNOWN)
+        changes = operation.kind != "read" and operation.code in (COMMITTED, INDETERMINATE)
         return cls(operation, operation.called_us, returned, changes)
 
     @property
@@ -238,7 +238,7 @@ class _Step:
         if asked.kind == "read":
             return value if value == asked.value else _IMPOSSIBLE
         after, code = value_after(asked.kind, asked.arguments, value)
-        expected = COMMITTED if asked.code == UNKNOWN else asked.code
+        expected = COMMITTED if asked.code == INDETERMINATE else asked.code
         return after if code == expected else _IMPOSSIBLE
 
     def fits(self, value: object) -> bool:
@@ -253,8 +253,8 @@ class _Search:
 
     The search is depth first. A state is (at, value, early, seen, used). The first `at` steps are
     done, in the order of their returns, and also those in `early`, which return later. `seen`: how
-    many of each line of stale reads are done. `used`: the changes with an unknown outcome that took
-    effect.
+    many of each line of stale reads are done. `used`: the changes with an indeterminate result that
+    took effect.
     """
 
     def __init__(self, steps: list[_Step], value: object, states_max: int):
@@ -290,8 +290,8 @@ class _Search:
             if at == len(self.ends):
                 return True
             self.stuck = max(self.stuck, at)
-            # A state that has used fewer of the unknown changes can do everything that this one
-            # can.
+            # A state that has used fewer of the indeterminate changes can do everything that this
+            # one can.
             before = tried[at, value, early, seen]
             if any(one <= used for one in before):
                 continue
@@ -332,9 +332,9 @@ class _Search:
         found = []
         for step in reversed(choices.values()):
             if step.fits(value):
-                is_unknown = step.returned == inf
-                early_now = early if is_unknown else early | {step}
-                used_now = used | {step} if is_unknown else used
+                is_indeterminate = step.returned == inf
+                early_now = early if is_indeterminate else early | {step}
+                used_now = used | {step} if is_indeterminate else used
                 found.append((at, step.after(value), early_now, seen, used_now))
         return found
 

@@ -6,7 +6,7 @@ From a click to a simulated node: `NodeActions.do`, `FaultInjector.do` (host_ui.
 
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.faults import Fault, FaultInjector
-from raftnow.host_ui.client.requests import DONE, UNSURE, Command
+from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, Command
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.timeline import Live
@@ -67,7 +67,9 @@ class NodeActions:
         """Note the faults that nodes have begun."""
         for fault, commands in list(self._begun.items()):
             # A node that does not answer may have begun it, too.
-            has_begun = not commands or any(c.state in (DONE, UNSURE) for c in commands)
+            has_begun = not commands or any(
+                c.state in (DONE, STATE_INDETERMINATE) for c in commands
+            )
             if has_begun:
                 self._note(str(fault), now_ms)
             if has_begun or all(command.finished for command in commands):

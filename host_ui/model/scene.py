@@ -14,8 +14,8 @@ from raftnow.raft.message import (
     FOLLOWER,
     FORWARD,
     LEADER,
-    OUTCOME,
     PRE_CANDIDATE,
+    RESULT,
     VOTE,
     VOTE_REQUEST,
 )
@@ -30,7 +30,7 @@ LEADS, FOLLOWS, STANDS, GONE, UNKNOWN = "square", "circle", "triangle", "cross",
 _SHAPES = {LEADER: LEADS, FOLLOWER: FOLLOWS, CANDIDATE: STANDS, PRE_CANDIDATE: STANDS}
 
 _SIGNS = {ACK: "ack", VOTE_REQUEST: "vote request", VOTE: "vote"}
-_SIGNS |= {FORWARD: "change", OUTCOME: "change"}
+_SIGNS |= {FORWARD: "change", RESULT: "change"}
 
 
 def sign_of(mark: Mark) -> str:

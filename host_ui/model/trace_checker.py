@@ -43,9 +43,9 @@ from raftnow.raft.message import (
     GRANTED,
     LEADER,
     NOBODY,
-    OUTCOME,
     POLL,
     PRE_VOTE,
+    RESULT,
     SNAPSHOT,
     STALE,
     STATUS,
@@ -177,7 +177,7 @@ class TraceChecker:
                 self._clash(READS, one, Claim(text, source))
             self._confirm(message.applied_index, source)
 
-    def _outcome(self, message, source):
+    def _result(self, message, source):
         if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_CLIENT_ID:
             return
         index, term = message.index, message.entry_term
@@ -321,7 +321,7 @@ _CLAIMS = {
     STATUS: TraceChecker._status,
     SNAPSHOT: TraceChecker._snapshot,
     CATCH_UP: TraceChecker._lend,
-    OUTCOME: TraceChecker._outcome,
+    RESULT: TraceChecker._result,
 }
 
 

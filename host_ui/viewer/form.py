@@ -23,8 +23,8 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
 
-SIGNS = {requests.DONE: "✓", requests.REFUSED: "✕", requests.UNSURE: "?"}
-COLOURS = {requests.DONE: "good", requests.REFUSED: "bad", requests.UNSURE: "warn"}
+SIGNS = {requests.DONE: "✓", requests.REFUSED: "✕", requests.STATE_INDETERMINATE: "?"}
+COLOURS = {requests.DONE: "good", requests.REFUSED: "bad", requests.STATE_INDETERMINATE: "warn"}
 SET, ADD, CAS, DELETE = "set", "add", "set if", "delete"
 # {kind of change: explanation}
 WHAT = {
@@ -62,10 +62,10 @@ class Form(QWidget):
         self.again = QPushButton("Try again")
         self.again.setToolTip("Ask another node. The change is still made only once.")
         self.again.clicked.connect(lambda: self._do(self._ask_again))
-        self.outcome = QLabel("Any node accepts a change. The leader sends it to all nodes.")
-        self.outcome.setWordWrap(True)
-        self.outcome.setAlignment(Qt.AlignmentFlag.AlignTop)
-        self.outcome.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+        self.result = QLabel("Any node accepts a change. The leader sends it to all nodes.")
+        self.result.setWordWrap(True)
+        self.result.setAlignment(Qt.AlignmentFlag.AlignTop)
+        self.result.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
         self._lay_out()
         self._choose(SET)
 
@@ -92,7 +92,7 @@ class Form(QWidget):
             grid.addWidget(field, 1, column)
         grid.addWidget(self.button, 1, len(fields))
         grid.addWidget(self.again, 2, len(fields))
-        grid.addWidget(self.outcome, 2, 0, 1, len(fields))
+        grid.addWidget(self.result, 2, 0, 1, len(fields))
         layout = QVBoxLayout(self)
         layout.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
         layout.addLayout(grid)
@@ -164,9 +164,9 @@ class Form(QWidget):
         letters = self.fontMetrics()  # the user may have changed their size
         for field in (self.place, self.expected, self.value, self.node):
             field.setMinimumWidth(letters.horizontalAdvance("leader") + 24)
-        self.outcome.setMinimumHeight(3 * letters.height())
+        self.result.setMinimumHeight(3 * letters.height())
         command = self.command
-        self.again.setVisible(command is not None and command.state == requests.UNSURE)
+        self.again.setVisible(command is not None and command.state == requests.STATE_INDETERMINATE)
         if command is None:
             return
         text = f"{SIGNS.get(command.state, '→')}  {command.words}: {command.text}"
@@ -189,8 +189,8 @@ class Form(QWidget):
         shown = text, getattr(look, colour)
         if shown != self._shown:
             self._shown = shown
-            self.outcome.setText(theme.plain(text))
-            self.outcome.setStyleSheet(f"color: {shown[1]};")
+            self.result.setText(theme.plain(text))
+            self.result.setStyleSheet(f"color: {shown[1]};")
 
 
 def _given(field: QLineEdit, name: str) -> str:

@@ -74,7 +74,7 @@ function show(now) {
   if (now.is_new) $("events").replaceChildren();
   log($("events"), now.events.map(([ms, kind, text]) => event(ms, kind, text)), EVENTS_MAX);
   for (const [kind, text] of now.notices) {
-    set($("outcome"), { textContent: text, className: kind });
+    set($("result"), { textContent: text, className: kind });
     wall.say(kind, text);
   }
   log($("printed"), (now.printed ?? []).map((line) => `${line}\n`), LINES_MAX);

@@ -95,10 +95,10 @@ def write(window, place, value):
         field.clear()
         QTest.keyClicks(field, str(text))  # pyright: ignore[reportCallIssue]
     QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
-    wait(lambda: form.command.finished, "the outcome")
+    wait(lambda: form.command.finished, "the result")
     if form.again.isVisible():
         form.again.click()
-        wait(lambda: form.command.finished, "the second outcome")
+        wait(lambda: form.command.finished, "the second result")
     if form.command.state != "committed":
         raise ScreenshotError(form.command.text)
     columns = [model.node_ids().index(node) for node in heard]

@@ -30,7 +30,7 @@ def readme_parts():
 
 def protocol_tables():
     """{name: Markdown} of every generated part of docs/protocol.md."""
-    made = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), "outcomes": _outcomes()}
+    made = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), "results": _results()}
     for kind, name in names.TYPE_NAMES.items():
         made[name] = _fields(wire.FIELDS[kind]) if wire.FIELDS[kind] else "No fixed fields.\n"
         if _tail(kind):
@@ -122,8 +122,8 @@ def _types():
     return markdown(("type", "name", "bytes with header and tag", ""), rows)
 
 
-def _outcomes():
-    return markdown(("code", "meaning"), sorted(admin_names.RESULT_TEXTS.items()))
+def _results():
+    return markdown(("code", "meaning"), sorted(admin_names.ALL_RESULT_TEXTS.items()))
 
 
 def markdown(heads, rows):

@@ -117,7 +117,7 @@ class Model:
             found += [(kind, me) for kind in kinds if kind in left]
         return found
 
-    def outcomes(self, state, action):
+    def successors(self, state, action):
         """The possible results of `action`: [(how, state)]. `how` is "", or when the power was cut:
         "before the write" or "after the write". Raises Broken, AssertionError."""
         nodes, frames, spent, leaders, committed = state

@@ -32,7 +32,7 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, say=None):
     say = say or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     root = Model(budget).initial()
-    # key -> (key of the state before, action's number, outcome's)
+    # key -> (key of the state before, action's number, successor's)
     came_by: dict[int, tuple | None] = {_key(root): None}
     level = [root]
     known = depth = full = transitions = 0
@@ -44,13 +44,13 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, say=None):
             chunks = [level[at : at + _CHUNK] for at in range(0, len(level), _CHUNK)]
             level = []
             for expanded in pool.map(expand, chunks):
-                for raw, is_full, outcomes, failure in expanded:
+                for raw, is_full, successors, failure in expanded:
                     known += 1
                     full += is_full
                     key = _key(raw)
                     if failure and not broken:
                         broken = key, *failure
-                    for step, after in outcomes:
+                    for step, after in successors:
                         transitions += 1
                         after_key = _key(after)
                         if after_key not in came_by:
@@ -92,25 +92,25 @@ def _model_for(budget: tuple[tuple[str, int], ...]) -> Model:
 
 def _expand(budget, states):
     """For each state: (the state, whether it counts for `full_paths`, its next states as [((number
-    of the action, number of the outcome), state)], None or (number of the action, what is
+    of the action, number of the successor), state)], None or (number of the action, what is
     broken))."""
     model = _model_for(budget)
     found = []
     for raw in states:
         state = load(raw)
-        outcomes, failure = [], None
+        successors, failure = [], None
         try:
             model.check_progress(state)
         except (Broken, AssertionError) as error:
             failure = None, str(error) or repr(error)
         for number, action in enumerate(model.actions(state)):
             try:
-                for which, (_, after) in enumerate(model.outcomes(state, action)):
-                    outcomes.append(((number, which), dump(after)))
+                for which, (_, after) in enumerate(model.successors(state, action)):
+                    successors.append(((number, which), dump(after)))
             except (Broken, AssertionError) as error:
                 failure = failure or (number, str(error) or repr(error))
         is_full = bool(state[3]) and state[2][CRASH] >= 1 and state[2][PROPOSE] >= 2
-        found.append((raw, is_full, outcomes, failure))
+        found.append((raw, is_full, successors, failure))
     return found
 
 
@@ -125,6 +125,6 @@ def _path(model, came_by, key, last):
     path = []
     for number, which in reversed(steps):
         action = model.actions(state)[number]
-        how, state = model.outcomes(state, action)[which]
+        how, state = model.successors(state, action)[which]
         path.append(told(action, how))
     return path if last is None else path + [told(model.actions(state)[last], "")]

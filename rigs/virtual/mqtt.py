@@ -19,7 +19,7 @@ from raftnow.firmware.gateway.mqtt import STATE_OPTIONS, MqttClient, Stream
 from raftnow.host_ui.client.database import commands_of, parsed_command
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import APPEND, COMMITTED, STALE
-from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.build import DATA
 from raftnow.tools.demo.gateway import gateway_settings
 from rigs.virtual.cluster import VirtualCluster, free_port
@@ -272,7 +272,7 @@ class _Presser:
 
     def _is_made(self, number):
         """A board has said that it is committed."""
-        result = "%s to %d: %s" % (PLACE, number, OUTCOME_TEXTS[COMMITTED])
+        result = "%s to %d: %s" % (PLACE, number, RESULT_TEXTS[COMMITTED])
         return result in self._told["result"]
 
     def verdict(self):

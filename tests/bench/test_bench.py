@@ -85,7 +85,7 @@ def calls_for(writes):
         answered.clear()
         sys.setprofile(lambda frame, event, _: called.append(1) if event == "call" else None)
         for value in range(count):
-            asked.propose(set_command(0, value), lambda *outcome: answered.append(outcome))
+            asked.propose(set_command(0, value), lambda *result: answered.append(result))
         while len(answered) < count:
             testbed.run(testbed.step_ms)
         sys.setprofile(None)

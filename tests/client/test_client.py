@@ -24,14 +24,14 @@ from raftnow.raft.message import (
     FIRST_CLIENT_ID,
     FORWARD,
     HELLO,
+    INDETERMINATE,
     NO_SESSION,
     OPEN_SESSION,
-    OUTCOME,
     POLL,
+    RESULT,
     SESSION_COMMAND,
     STALE,
     STATUS,
-    UNKNOWN,
     Message,
 )
 from raftnow.raft.names import LAST_CLIENT_ID
@@ -107,14 +107,14 @@ def sent(one):
     return messages
 
 
-def outcome(node, one, command, code, index=0, term=0, **fields):
+def result(node, one, command, code, index=0, term=0, **fields):
     given = {
         "dst_incarnation": one.codec.incarnation,
         "dst_epoch": one.codec.epoch,
         "request": command.request,
         **fields,
     }
-    return node.says(OUTCOME, one.id, code=code, index=index, entry_term=term, **given)
+    return node.says(RESULT, one.id, code=code, index=index, entry_term=term, **given)
 
 
 def opened(one, node, session=6, now_ms=0):
@@ -122,8 +122,8 @@ def opened(one, node, session=6, now_ms=0):
     command = one.set(node.codec.src, 4, 1, now_ms)
     (forward,) = sent(one)
     assert forward.kind == OPEN_SESSION and forward.data[0] == one.id
-    one.datagram(outcome(node, one, forward, COMMITTED, session, 1), now_ms)
-    one.datagram(outcome(node, one, command, COMMITTED, session + 1, 1), now_ms)
+    one.datagram(result(node, one, forward, COMMITTED, session, 1), now_ms)
+    one.datagram(result(node, one, command, COMMITTED, session + 1, 1), now_ms)
     assert command.state == requests.DONE
     sent(one)
     one.finished()
@@ -160,19 +160,19 @@ def test_a_command_from_hello_and_session_to_committed():
     assert (again.type, again.request, again.data) == (FORWARD, opening.request, opening.data)
     assert again.seq > hello.seq > opening.seq
 
-    one.datagram(outcome(node, one, opening, COMMITTED, 8, 4), 22)
+    one.datagram(result(node, one, opening, COMMITTED, 8, 4), 22)
     (forward,) = sent(one)
     assert (forward.kind, forward.request) == (SESSION_COMMAND, command.request)
     assert forward.data == commands_entry(8, 1, 0, set_command(2, 34))
-    one.datagram(outcome(node, one, command, ACCEPTED, 9, 4), 30)
+    one.datagram(result(node, one, command, ACCEPTED, 9, 4), 30)
     assert (command.state, command.log_index, command.log_term) == (requests.IN_LOG, 9, 4)
-    one.datagram(outcome(node, one, command, COMMITTED, 9, 4), 41)
+    one.datagram(result(node, one, command, COMMITTED, 9, 4), 41)
     assert command.finished and command.text == "committed as entry 9 in 41 ms"
     assert one.finished() == [command] and one.finished() == []
 
 
-def test_a_command_is_repeated_until_its_outcome_arrives():
-    """The answer that it is in the log is not the outcome."""
+def test_a_command_is_repeated_until_its_result_arrives():
+    """The answer that it is in the log is not the result."""
     one, node = client(), FakeNode(3)
     opened(one, node)
     command = one.set(3, 0, 1, 0)
@@ -180,7 +180,7 @@ def test_a_command_is_repeated_until_its_outcome_arrives():
     times = []
     for now_ms in range(10, 2000, 10):
         if now_ms == 800:
-            one.datagram(outcome(node, one, command, ACCEPTED, 5, 1), now_ms)
+            one.datagram(result(node, one, command, ACCEPTED, 5, 1), now_ms)
         one.tick(now_ms)
         times += [now_ms for m in sent(one) if m.type == FORWARD]
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
@@ -197,21 +197,23 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected():
         command.state == admin_request.state == requests.REFUSED
         and "nothing was changed" in command.text
     )
-    assert late.state == requests.UNSURE
+    assert late.state == requests.STATE_INDETERMINATE
 
 
-def test_an_unanswered_command_is_unknown():
+def test_an_unanswered_command_is_indeterminate():
     one, node = client(), FakeNode(3)
     opened(one, node)
     command = one.set(3, 0, 1, 0)
     one.tick(5000)
-    assert command.state == requests.UNSURE and "may still be committed" in command.text
-    late = outcome(node, one, command, COMMITTED, 9, 4)
+    assert (
+        command.state == requests.STATE_INDETERMINATE and "may still be committed" in command.text
+    )
+    late = result(node, one, command, COMMITTED, 9, 4)
     one.datagram(late, 5100)
-    assert command.state == requests.UNSURE
+    assert command.state == requests.STATE_INDETERMINATE
 
 
-def test_a_command_with_unknown_outcome_keeps_its_number_when_repeated():
+def test_a_command_with_indeterminate_result_keeps_its_number_when_repeated():
     """The first node may have applied it. The session prevents that it is applied twice."""
     one, nodes = client(), {3: FakeNode(3), 4: FakeNode(4)}
     opened(one, nodes[3])
@@ -223,10 +225,10 @@ def test_a_command_with_unknown_outcome_keeps_its_number_when_repeated():
     one.retry(command, 4, 6000)
     (again,) = sent(one)
     assert (again.dst, again.data) == (4, first.data)
-    one.datagram(outcome(nodes[4], one, command, BAD_COMMAND), 6010)
-    assert command.state == requests.UNSURE, "the first node may have applied it"
+    one.datagram(result(nodes[4], one, command, BAD_COMMAND), 6010)
+    assert command.state == requests.STATE_INDETERMINATE, "the first node may have applied it"
     one.retry(command, 4, 7000)
-    one.datagram(outcome(nodes[4], one, command, COMMITTED, 9, 4), 7010)
+    one.datagram(result(nodes[4], one, command, COMMITTED, 9, 4), 7010)
     assert command.state == requests.DONE and one.finished() == [command, command]
     with pytest.raises(ValueError, match="too late"):
         one.retry(command, 3, 8000)
@@ -238,7 +240,7 @@ def test_a_change_for_any_node_is_sent_to_one_node_after_the_other():
     assert sent(one) == [] and command.text == "waiting for a leader"
     one.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 10)
     assert command.node == 3 and sent(one)[0].kind == OPEN_SESSION
-    one.datagram(outcome(nodes[3], one, command, COMMITTED, 6, 1, request=command.request + 1), 20)
+    one.datagram(result(nodes[3], one, command, COMMITTED, 6, 1, request=command.request + 1), 20)
     (first,) = sent(one)
     one.datagram(nodes[4].says(ACK, 3, term=1), 200)
     one.tick(270)
@@ -247,9 +249,9 @@ def test_a_change_for_any_node_is_sent_to_one_node_after_the_other():
     one.datagram(nodes[5].says(APPEND, EVERYONE, term=2), 300)
     again = [m for m in sent(one) if m.type == FORWARD]
     assert [(m.dst, m.data) for m in again] == [(5, first.data)], "a new leader gets it at once"
-    one.datagram(outcome(nodes[4], one, command, COMMITTED, 9, 2), 310)
+    one.datagram(result(nodes[4], one, command, COMMITTED, 9, 2), 310)
     assert command.text == "committed as entry 9 in 310 ms", (
-        "the outcome counts, whatever node sends it"
+        "the result counts, whatever node sends it"
     )
 
 
@@ -259,7 +261,7 @@ def test_a_change_in_the_leaders_log_is_not_sent_to_another_node():
     opened(one, nodes[3])
     command = one.set(None, 0, 1, 0)
     for now_ms in range(0, 1000, 250):
-        one.datagram(outcome(nodes[3], one, command, ACCEPTED, 9, 1), now_ms + 10)
+        one.datagram(result(nodes[3], one, command, ACCEPTED, 9, 1), now_ms + 10)
         one.datagram(nodes[4].says(ACK, 3, term=1), now_ms + 20)
         one.tick(now_ms + 250)
         assert [m.dst for m in sent(one) if m.type == FORWARD][-1] == 3
@@ -286,18 +288,18 @@ def test_a_change_for_any_node_waits_for_a_leader():
     assert not [m for m in sent(one) if m.type == FORWARD]
 
 
-def test_if_a_restarted_node_refuses_a_command_the_outcome_is_unknown():
+def test_if_a_restarted_node_refuses_a_command_the_result_is_indeterminate():
     """Found by the simulator: the node had appended the command before it lost its power."""
     one, node = client(), FakeNode(3)
     command = one.set(3, 0, 1, 0)
     (opening,) = sent(one)
     one._introduced(3, 1, 5)
-    one.datagram(outcome(node, one, opening, COMMITTED, 6, 1), 10)
+    one.datagram(result(node, one, opening, COMMITTED, 6, 1), 10)
     one._introduced(3, 2, 20)
-    one.datagram(outcome(node, one, command, BUSY), 30)
-    assert command.state == requests.UNSURE
+    one.datagram(result(node, one, command, BUSY), 30)
+    assert command.state == requests.STATE_INDETERMINATE
     first = one.set(3, 0, 2, 40)
-    one.datagram(outcome(node, one, first, BUSY), 50)
+    one.datagram(result(node, one, first, BUSY), 50)
     assert first.state == requests.REFUSED
 
 
@@ -317,13 +319,13 @@ def test_a_closed_session_is_opened_again_and_the_command_goes_on():
     opened(one, node)
     command = one.set(3, 0, 7, 0)
     sent(one)
-    one.datagram(outcome(node, one, command, NO_SESSION), 10)
+    one.datagram(result(node, one, command, NO_SESSION), 10)
     (opening,) = sent(one)
     assert opening.kind == OPEN_SESSION
-    one.datagram(outcome(node, one, opening, COMMITTED, 20, 1), 20)
+    one.datagram(result(node, one, opening, COMMITTED, 20, 1), 20)
     (forward,) = sent(one)
     assert forward.data == commands_entry(20, 1, 0, set_command(0, 7))
-    one.datagram(outcome(node, one, command, COMMITTED, 21, 1), 30)
+    one.datagram(result(node, one, command, COMMITTED, 21, 1), 30)
     assert command.state == requests.DONE
 
 
@@ -332,7 +334,7 @@ def test_no_more_commands_at_once_than_a_session_remembers():
     opened(one, node)
     commands = [one.set(3, 0, n, 0) for n in range(WINDOW + 3)]
     assert len(sent(one)) == WINDOW
-    one.datagram(outcome(node, one, commands[0], COMMITTED, 9, 1), 10)
+    one.datagram(result(node, one, commands[0], COMMITTED, 9, 1), 10)
     one.tick(260)
     numbers = {m.data[4] for m in sent(one) if m.type == FORWARD}
     assert max(numbers) == WINDOW + 2, (
@@ -342,24 +344,28 @@ def test_no_more_commands_at_once_than_a_session_remembers():
 
 @pytest.mark.parametrize(
     "code, state",
-    [(BAD_COMMAND, requests.REFUSED), (99, requests.REFUSED), (UNKNOWN, requests.UNSURE)],
+    [
+        (BAD_COMMAND, requests.REFUSED),
+        (99, requests.REFUSED),
+        (INDETERMINATE, requests.STATE_INDETERMINATE),
+    ],
 )
-def test_outcomes_that_are_final(code, state):
+def test_results_that_are_final(code, state):
     one, node = client(), FakeNode(3)
     opened(one, node)
     command = one.set(3, 500, 1, 0)
-    one.datagram(outcome(node, one, command, code), 10)
+    one.datagram(result(node, one, command, code), 10)
     assert command.state == state and command.text
 
 
 @pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
-def test_an_outcome_for_another_client_answers_nothing(fields):
+def test_a_result_for_another_client_answers_nothing(fields):
     one, node = client(), FakeNode(3)
     opened(one, node)
     command = one.set(3, 0, 1, 0)
-    one.datagram(outcome(node, one, command, COMMITTED, 9, 4, **fields), 10)
+    one.datagram(result(node, one, command, COMMITTED, 9, 4, **fields), 10)
     assert command.state == requests.SENT
-    one.datagram(outcome(FakeNode(4), one, command, COMMITTED, 9, 4), 10)
+    one.datagram(result(FakeNode(4), one, command, COMMITTED, 9, 4), 10)
     assert command.state == requests.SENT
 
 
@@ -375,7 +381,7 @@ def test_a_number_out_of_range_is_explained_and_not_sent(node, place, value, wor
 
 
 def test_if_another_client_has_our_id_we_draw_a_new_one():
-    """A command goes on in its session. The outcome of an admin request stays unknown."""
+    """A command goes on in its session. The result of an admin request stays indeterminate."""
     one, node = client(), FakeNode(3)
     opened(one, node)
     before = one.id
@@ -384,8 +390,8 @@ def test_if_another_client_has_our_id_we_draw_a_new_one():
     other = FakeNode(before, incarnation=one.codec.incarnation ^ 1)
     one.datagram(other.says(POLL, 1, request=1, offset=0), 10)
     assert one.id != before
-    assert admin_request.state == requests.UNSURE and command.state == requests.SENT
-    one.datagram(outcome(node, one, command, COMMITTED, 9, 4), 20)
+    assert admin_request.state == requests.STATE_INDETERMINATE and command.state == requests.SENT
+    one.datagram(result(node, one, command, COMMITTED, 9, 4), 20)
     assert command.state == requests.DONE
 
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from raftnow.host_ui.client.database import CHANGES
 from raftnow.host_ui.model.linearizable import History, Operation, check
 from raftnow.raft.database import Database
-from raftnow.raft.message import BUSY, COMMITTED, NOT_A_NUMBER, STALE, UNKNOWN
+from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, NOT_A_NUMBER, STALE
 
-CODES = {"committed": COMMITTED, "unknown": UNKNOWN, "not-a-number": NOT_A_NUMBER}
+CODES = {"committed": COMMITTED, "indeterminate": INDETERMINATE, "not-a-number": NOT_A_NUMBER}
 
 
 def typed(text):
@@ -56,8 +56,8 @@ GOOD = {
         10 50 a set 0 1 committed
         20 60 b set 0 2 committed
         70 80 a read 0 = 1""",
-    "an unknown write that shows up late": """
-        10 - a set 0 1 unknown
+    "an indeterminate write that shows up late": """
+        10 - a set 0 1 indeterminate
         20 30 b set 0 2 committed
         40 50 b read 0 = 2
         60 70 b read 0 = 1""",
@@ -103,9 +103,9 @@ BAD = {
         30 40 b read 0 = 1""",
         "b",
     ),
-    "an unknown write that was there and is not": (
+    "an indeterminate write that was there and is not": (
         """
-        10 - a set 0 1 unknown
+        10 - a set 0 1 indeterminate
         20 30 b read 0 = 1
         40 50 c read 0 = 0""",
         "bc",
@@ -131,8 +131,8 @@ BAD = {
     ),
     "two nodes that applied in two orders": (
         """
-        10 - a set 0 1 unknown
-        10 - a set 0 2 unknown
+        10 - a set 0 1 indeterminate
+        10 - a set 0 2 indeterminate
         20 30 b read 0 stale 1/1 = 1
         40 50 c read 0 stale 1/1 = 2
         20 30 d read 0 stale 2/1 = 2
@@ -192,7 +192,7 @@ def fits(machine, operation):
     """True if `machine` gives the same answer; it has applied the operation then."""
     code = COMMITTED if operation.kind == "read" else applied(machine, operation)
     is_right = operation.kind != "read" or machine.get(operation.place) == operation.value
-    return operation.code == UNKNOWN or code == operation.code and is_right
+    return operation.code == INDETERMINATE or code == operation.code and is_right
 
 
 def precedes(a, b):
@@ -202,10 +202,11 @@ def precedes(a, b):
 
 
 def can_be(history):
-    """Try all orders, with and without each unknown change: True if one gives these answers."""
+    """Try all orders, with and without each indeterminate change: True if one gives these
+    answers."""
 
     def goes_on(image, left):
-        if all(operation.code == UNKNOWN for operation in left):
+        if all(operation.code == INDETERMINATE for operation in left):
             return True
         for operation in left:
             rest = [other for other in left if other is not operation]
@@ -248,14 +249,14 @@ def heard(draw):
                 "delete": st.just(()),
             }[kind]
             operation = Operation(kind=kind, arguments=draw(arguments), **common)
-            answer = draw(st.sampled_from(("committed", "unknown", "never", "busy")))
-            if answer in ("unknown", "never"):
-                operation = replace(operation, code=UNKNOWN, returned_us=None)
+            answer = draw(st.sampled_from(("committed", "indeterminate", "never", "busy")))
+            if answer in ("indeterminate", "never"):
+                operation = replace(operation, code=INDETERMINATE, returned_us=None)
             elif answer == "busy":
                 operation = replace(operation, code=BUSY)
             if answer not in ("never", "busy"):
                 code = applied(machine, operation)
-                if answer != "unknown":
+                if answer != "indeterminate":
                     operation = replace(operation, code=code)
         history.operations.append(operation)
         images.append(machine.snapshot())
@@ -310,10 +311,10 @@ def long_history(
         else:
             arguments = {"set": (number,), "add": (1,), "cas": (values[place], number)}[kind]
             common |= {"kind": kind, "place": place, "arguments": arguments}
-            unknown = kind != "cas" and rng.random() < 0.03
-            if unknown:
-                common |= {"returned_us": None, "code": UNKNOWN}
-            if not unknown or rng.random() < 0.5:
+            indeterminate = kind != "cas" and rng.random() < 0.03
+            if indeterminate:
+                common |= {"returned_us": None, "code": INDETERMINATE}
+            if not indeterminate or rng.random() < 0.5:
                 values[place] = (values[place] or 0) + 1 if kind == "add" else number
         history.operations.append(Operation(**common))
     return history

@@ -22,9 +22,9 @@ from raftnow.raft.message import (
     LEADER,
     LINEARIZABLE,
     NOOP,
-    OUTCOME,
     POLL,
     PRE_VOTE,
+    RESULT,
     STATUS,
     VOTE,
     VOTE_REQUEST,
@@ -84,7 +84,7 @@ def status(src, term, index=0, **fields):
     return src, STATUS, term, {**given, "role": FOLLOWER, **fields}
 
 
-TOLD = (1, OUTCOME, 3, {"dst": CLIENT_ID, "code": COMMITTED, "index": 5, "entry_term": 3})
+TOLD = (1, RESULT, 3, {"dst": CLIENT_ID, "code": COMMITTED, "index": 5, "entry_term": 3})
 ASKS = (CLIENT_ID, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
 SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")

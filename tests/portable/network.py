@@ -15,9 +15,9 @@ from raftnow.raft.message import (
     FORWARD,
     LEADER,
     LEARNER,
-    OUTCOME,
     READ,
     READ_INDEX,
+    RESULT,
     VOTER,
     Message,
     identity,
@@ -117,7 +117,7 @@ class Table:
         self.frames = []
         self.ears = Codec(1, SecretRing(SECRET), 0, 1, 1)
         self.cut = set()  # (src, dst) pairs over which nothing passes
-        self.told = []  # (request, code, index) of each OUTCOME
+        self.told = []  # (request, code, index) of each RESULT
         for me in self.voters:
             self._seat(me, None)
 
@@ -171,7 +171,7 @@ class Table:
             self[src].note_append_sent(self.members[src].codec.seq + 1)
             if not self.in_turn:
                 message.ack_mask = (1 << len(self[src].configuration.members)) - 1
-        elif message.type == OUTCOME:
+        elif message.type == RESULT:
             self.told.append((message.request, message.code, message.index))
         frame = bytes(buf[: self.members[src].codec.encode(message, buf)])
         for dst in self.voters:

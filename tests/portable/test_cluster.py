@@ -3,7 +3,7 @@
 import asyncio
 
 from raftnow.firmware.cluster import Cluster, NoLeader
-from raftnow.raft.message import BUSY, COMMITTED, LEASE, MISMATCH, STALE, UNKNOWN
+from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, LEASE, MISMATCH, STALE
 from raftnow.raft.proposals import CAPACITY
 from tests.portable.network import holding, raises
 from tests.portable.testbed import running
@@ -72,17 +72,17 @@ class Nodes:
         return result
 
 
-def test_changes_from_any_node_and_their_outcomes():
+def test_changes_from_any_node_and_their_results():
     nodes = Nodes()
     for me, number in ((nodes.leader(), 1), (nodes.follower(), 2)):
-        outcome = nodes.do(nodes[me].set(number, 30 + number))
-        assert outcome and outcome.code == COMMITTED and outcome.value == 30 + number
-        assert outcome.is_certain and outcome.index > 0
+        result = nodes.do(nodes[me].set(number, 30 + number))
+        assert result and result.code == COMMITTED and result.value == 30 + number
+        assert not result.is_indeterminate and result.index > 0
     assert nodes.do(nodes[1].add(1, 4)).value == 35
     assert nodes.do(nodes[2].cas(1, 35, 36))
-    outcome = nodes.do(nodes[3].cas(1, 35, 37))
-    assert not outcome and outcome.code == MISMATCH and outcome.is_certain
-    assert repr(outcome) == "<rejected: the place holds another value>"
+    result = nodes.do(nodes[3].cas(1, 35, 37))
+    assert not result and result.code == MISMATCH and not result.is_indeterminate
+    assert repr(result) == "<rejected: the place holds another value>"
     assert nodes.do(nodes[1].add("lamp", 1)).value == 1
     assert nodes.do(nodes[2].delete("lamp")).value is None
     assert [nodes[me].leader for me in (1, 2, 3)] == [nodes.leader()] * 3
@@ -110,13 +110,13 @@ def test_an_impossible_place_or_value_is_explained():
         assert text in str(raises(ValueError, nodes.do, coroutine)), text
 
 
-def test_without_a_majority_the_outcome_is_unknown():
+def test_without_a_majority_the_result_is_indeterminate():
     nodes = Nodes()
     me = nodes.leader()
     assert nodes.do(nodes[me].set(2, 34))
     nodes.isolate(*[other for other in (1, 2, 3) if other != me])
-    outcome = nodes.do(nodes[me].set(2, 35), 3500)
-    assert not outcome and outcome.code == UNKNOWN and not outcome.is_certain
+    result = nodes.do(nodes[me].set(2, 35), 3500)
+    assert not result and result.code == INDETERMINATE and result.is_indeterminate
     assert "no leader" in str(raises(NoLeader, nodes.do, nodes[me].get(2), 3500))
     assert nodes.do(nodes[me].get(2, STALE), 20) == 34
 
@@ -198,15 +198,15 @@ def test_if_a_callback_raises_it_is_reported_and_the_others_are_called():
 
 def test_too_many_proposals_at_once_are_refused_as_busy():
     nodes = Nodes()
-    outcomes = []
+    results = []
 
     async def flood():
         tasks = [asyncio.create_task(nodes[1].add(0, 1)) for _ in range(3 * CAPACITY)]
         for task in tasks:
-            outcomes.append(await task)
+            results.append(await task)
 
     nodes.do(flood(), 3500)
-    codes = [outcome.code for outcome in outcomes]
+    codes = [result.code for result in results]
     assert set(codes) == {COMMITTED, BUSY} and codes.count(COMMITTED) >= 16
     assert nodes.do(nodes[2].get(0)) == codes.count(COMMITTED)
 

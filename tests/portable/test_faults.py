@@ -2,7 +2,7 @@
 
 from raftnow.firmware.admin import BAD_ADMIN_REQUEST, NO_FAULTS
 from raftnow.firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
-from raftnow.raft.message import ACCEPTED, FAULT, LEADER, NO_LEADER, OUTCOME, POLL, STATUS
+from raftnow.raft.message import ACCEPTED, FAULT, LEADER, NO_LEADER, POLL, RESULT, STATUS
 from tests.portable.network import raises
 from tests.portable.testbed import Testbed
 
@@ -18,10 +18,10 @@ class FaultyTestbed(Testbed):
             self.introduce(me)
 
     def inject(self, dst, what, amount=0, lasts_s=2, members=()):
-        """Inject a fault at node `dst`; returns the code of the outcome."""
+        """Inject a fault at node `dst`; returns the code of the result."""
         self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), operation=what)
         self.run(3)
-        return self.client_receives(OUTCOME)[-1].code
+        return self.client_receives(RESULT)[-1].code
 
 
 def sent(testbed, me, ms):
@@ -127,7 +127,7 @@ def test_an_invalid_fault_is_refused():
     assert testbed.inject(me, 99) == BAD_ADMIN_REQUEST
     testbed.client_sends(FAULT, me, 1, b"\1", operation=MUTE)
     testbed.run(3)
-    assert [m.code for m in testbed.client_receives(OUTCOME)] == [BAD_ADMIN_REQUEST]
+    assert [m.code for m in testbed.client_receives(RESULT)] == [BAD_ADMIN_REQUEST]
     for wrong in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, *wrong)
     testbed[me].driver.requests._faults = None

@@ -171,7 +171,7 @@ def test_a_proposal_goes_to_one_leader_after_the_other_and_is_applied_once():
     assert table[2].machine.values[0] == table[3].machine.values[0] == 1
 
 
-def test_a_snapshot_that_takes_the_entry_s_place_brings_its_outcome():
+def test_a_snapshot_that_takes_the_entry_s_place_brings_its_result():
     table = led(3, Settings(snapshot_entries=8, keep_entries=0))
     answers = ask(table, 3, add_command(0, 1))
     table.hand(1, table.frames.pop(0)[2])
@@ -200,7 +200,7 @@ def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
     return told(FORWARD, src, incarnation=incarnation, request=request, data=data, kind=kind)
 
 
-def outcomes(table, me):
+def results(table, me):
     """What `me` and the others have told the client since the last call: (request, code, index)."""
     table.flush(me)
     told, table.told = table.told, []
@@ -213,7 +213,7 @@ def opened(table, me=1):
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     table.beat(1, 6)
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
-    request, code, index = outcomes(table, me)[-1]
+    request, code, index = results(table, me)[-1]
     assert (request, code) == (1, COMMITTED) and index > 0
     return index
 
@@ -226,11 +226,11 @@ def test_a_client_hears_taken_then_committed_and_a_repeat_changes_nothing():
     command = commands_entry(session, 1, 0, add_command(0, 1))
     proposals.on_forward(forward(77, command))
     proposals.on_forward(forward(77, command))
-    assert outcomes(table, 1) == [(77, ACCEPTED, last + 1)] * 2
+    assert results(table, 1) == [(77, ACCEPTED, last + 1)] * 2
     table.spread(1)
     assert table[1].commit_index == last + 1
     proposals.on_forward(forward(77, command))
-    assert outcomes(table, 1) == [(77, COMMITTED, last + 1)] * 2
+    assert results(table, 1) == [(77, COMMITTED, last + 1)] * 2
     assert table[1].log.last_index == last + 1
 
 
@@ -245,7 +245,7 @@ def test_a_command_of_a_session_that_made_space_is_refused_never_applied():
         table.members[me].proposals.on_forward(
             forward(77, commands_entry(session, 1, 0, add_command(0, 1)))
         )
-        assert outcomes(table, me)[-1][:2] == (77, NO_SESSION)
+        assert results(table, me)[-1][:2] == (77, NO_SESSION)
     table.beat(1)
     assert table[1].log.last_index == last and table[1].machine.values[0] == 0
 
@@ -384,7 +384,7 @@ def test_an_opening_or_a_command_that_fits_into_no_append_entries_is_refused():
     long = commands_entry(session, 1, 0, bytes(COMMAND_MAX + 1))
     table.members[1].proposals.on_forward(forward(78, long))
     assert table[1].log.last_index == before
-    assert outcomes(table, 1) == []
+    assert results(table, 1) == []
     answers = []
     table.members[1].proposals.propose(
         bytes(COMMAND_MAX + 1), lambda code, index, term: answers.append(code)

@@ -5,12 +5,12 @@ from raftnow.raft.message import (
     COMMITTED,
     COUNTER_LIMIT,
     FENCED,
+    INDETERMINATE,
     MISMATCH,
     NO_SESSION,
     OPEN_SESSION,
     SESSION_COMMAND,
     SHARED,
-    UNKNOWN,
 )
 from raftnow.raft.sessions import (
     CLIENT_SIZE,
@@ -53,7 +53,7 @@ def opened(*clients):
 
 
 def give(table, index, session, sequence, waiting=0, command=b"c"):
-    """Apply, at `index`, command `sequence` of `session`; returns its outcome."""
+    """Apply, at `index`, command `sequence` of `session`; returns its result."""
     return table.apply(index, SESSION_COMMAND, commands_entry(session, sequence, waiting, command))
 
 
@@ -87,7 +87,7 @@ def test_a_session_s_id_is_the_index_of_the_entry_that_opened_it():
 # Once.
 
 
-def test_a_repeat_returns_the_first_outcome_and_is_not_applied():
+def test_a_repeat_returns_the_first_result_and_is_not_applied():
     """Thesis 6.3; CockroachDB #10602."""
     table = opened(ALICE)
     table.machine.code = MISMATCH
@@ -96,7 +96,7 @@ def test_a_repeat_returns_the_first_outcome_and_is_not_applied():
     assert give(table, 3, 1, 1) == give(table, 9, 1, 1) == MISMATCH
     assert give(table, 9, 1, 1, 0, b"other bytes") == MISMATCH
     assert table.machine.applied == [b"c"]
-    assert table.outcome(1, 1) == (MISMATCH, 2), "and where its first copy stands"
+    assert table.result(1, 1) == (MISMATCH, 2), "and where its first copy stands"
     assert give(table, 10, 1, 2) == COMMITTED and table.machine.applied == [b"c", b"c"]
 
 
@@ -106,7 +106,7 @@ def test_several_that_share_an_entry_are_applied_in_a_row_each_once():
     several = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
     assert table.apply(3, SESSION_COMMAND, several) == COMMITTED
     assert table.machine.applied == [b"two", b"one", b"", b"four"]
-    assert [table.outcome(1, n) for n in (1, 2, 3, 4, 5)] == [
+    assert [table.result(1, n) for n in (1, 2, 3, 4, 5)] == [
         (COMMITTED, 3),
         (COMMITTED, 2),
         (COMMITTED, 3),
@@ -119,7 +119,7 @@ def test_no_more_share_an_entry_than_a_session_remembers():
     table = opened(ALICE)
     table.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *[b"c"] * WINDOW))
     assert len(table.machine.applied) == WINDOW - 3
-    assert table.outcome(1, 4) == table.outcome(1, WINDOW) == (COMMITTED, 2)
+    assert table.result(1, 4) == table.result(1, WINDOW) == (COMMITTED, 2)
 
 
 # The window.
@@ -131,13 +131,13 @@ def test_what_nobody_waits_for_is_forgotten_and_never_applied():
     give(table, 2, 1, 1)
     give(table, 3, 1, 3, 0)
     for sequence in (1, 2):
-        assert table.outcome(1, sequence) == (UNKNOWN, 0)
-        assert give(table, 4, 1, sequence) == UNKNOWN
+        assert table.result(1, sequence) == (INDETERMINATE, 0)
+        assert give(table, 4, 1, sequence) == INDETERMINATE
     assert len(table.machine.applied) == 2
 
 
 def test_numbers_may_jump_and_all_before_is_forgotten():
-    """The slots of old outcomes are used again, each as if it were new."""
+    """The slots of old results are used again, each as if it were new."""
     for jump in (WINDOW - 1, WINDOW, WINDOW + 1, 2 * WINDOW, 10 * WINDOW + 3, COUNTER_LIMIT - 50):
         table = opened(ALICE)
         for sequence in range(1, WINDOW + 1):
@@ -146,7 +146,7 @@ def test_numbers_may_jump_and_all_before_is_forgotten():
         assert give(table, 99, 1, sequence, 0) == COMMITTED
         assert len(table.machine.applied) == WINDOW + 1, jump
         for later in range(sequence + 1, sequence + WINDOW):
-            assert table.outcome(1, later)[0] == 0, (jump, later)
+            assert table.result(1, later)[0] == 0, (jump, later)
             assert give(table, 100, 1, later, later - sequence) == COMMITTED
         assert len(table.machine.applied) == 2 * WINDOW, jump
 
@@ -212,20 +212,20 @@ def test_a_client_that_comes_again_gets_a_new_id():
 
 def drive(table, begin, steps):
     """Entries `begin`..: a fixed mixture of openings, commands, repeats and nonsense."""
-    outcomes = []
+    results = []
     for index in range(begin, begin + steps):
         ids = table.ids()
         session = ids[index * 7 % len(ids)]
         if index % 5 == 0:
-            outcomes.append(table.apply(index, OPEN_SESSION, client(index * 3 % 61)))
+            results.append(table.apply(index, OPEN_SESSION, client(index * 3 % 61)))
         elif index % 11 == 0:
-            outcomes.append(table.apply(index, SESSION_COMMAND, b"nonsense"))
+            results.append(table.apply(index, SESSION_COMMAND, b"nonsense"))
         elif index % 13 == 0:
-            outcomes.append(table.apply(index, SHARED, shared_entry((index, 2, 3, 4, 5))))
+            results.append(table.apply(index, SHARED, shared_entry((index, 2, 3, 4, 5))))
         else:
             sequence = 1 + index // 4 + index % 3
-            outcomes.append(give(table, index, session, sequence, index % 4, bytes([index & 255])))
-    return outcomes
+            results.append(give(table, index, session, sequence, index % 4, bytes([index & 255])))
+    return results
 
 
 def test_what_comes_after_a_snapshot_is_the_same_with_and_without_it():
@@ -241,7 +241,7 @@ def test_what_comes_after_a_snapshot_is_the_same_with_and_without_it():
     assert min(table.ids()) > 1, "sessions have made space in the meantime"
 
 
-def test_every_outcome_fits_into_an_image():
+def test_every_result_fits_into_an_image():
     """Which is a part of every snapshot, and whose length must fit into 16 bits there."""
     table = full()
     for session in table.ids():
@@ -250,7 +250,7 @@ def test_every_outcome_fits_into_an_image():
             give(table, COUNTER_LIMIT - sequence, session, sequence, sequence - 1)
     other = restored(table)
     for sequence in range(1, WINDOW + 1):
-        assert other.outcome(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence)
+        assert other.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence)
     assert len(table.snapshot()) == 20 + SESSIONS_MAX * (20 + 6 * WINDOW) < 3000
 
 

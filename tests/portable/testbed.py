@@ -16,8 +16,8 @@ from raftnow.raft.message import (
     JOINED,
     LEADER,
     OPEN_SESSION,
-    OUTCOME,
     POLL,
+    RESULT,
     SESSION_COMMAND,
     Message,
 )
@@ -311,7 +311,7 @@ class Testbed:
         self.introduce(dst, *opening)
         self.client_sends(*opening)
         self.run(200)
-        answer = self.client_receives(OUTCOME)[-1]
+        answer = self.client_receives(RESULT)[-1]
         assert answer.code == COMMITTED
         return answer.index
 

@@ -323,7 +323,7 @@ def test_caught_a_wrong_committed(monkeypatch):
 
 def test_caught_a_repeat_applied_twice(monkeypatch):
     """CockroachDB #10602."""
-    monkeypatch.setattr(sessions._Session, "outcome", lambda session, sequence: (0, 0))
+    monkeypatch.setattr(sessions._Session, "result", lambda session, sequence: (0, 0))
     caught("exactly once", swarm, 3)
 
 

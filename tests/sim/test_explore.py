@@ -29,7 +29,7 @@ def states_of(budget, steps):
         actions = explored.actions(state)
         heard = [action for action in actions if action[0] == "deliver"]
         action = dice.choice(heard if heard and dice.random() < 0.9 else actions)
-        state = load(dump(explored.outcomes(state, action)[0][1]))
+        state = load(dump(explored.successors(state, action)[0][1]))
         yield explored, state
 
 
@@ -42,7 +42,7 @@ def test_a_state_contains_everything_about_a_core():
         fresh = Model(budget)
         explored.check_progress(state)
         for action in fresh.actions(state):
-            assert explored.outcomes(state, action) == fresh.outcomes(state, action), action
+            assert explored.successors(state, action) == fresh.successors(state, action), action
         for raft, (packed, durable) in zip(fresh.cores.values(), state[0], strict=True):
             model.unpack(raft, packed, durable)
             assert model.pack(raft) == packed

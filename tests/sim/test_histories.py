@@ -50,7 +50,7 @@ def test_the_history_has_all_requests_and_answers():
         'b1 cas "k" nothing 3 committed',
         'b2 add "größe" 4 not-a-number',
         'b2 delete "größe" committed',
-        "b%d set 0 7 unknown" % others[0],
+        "b%d set 0 7 indeterminate" % others[0],
         'b2 read all = 0=-5 1=34 2=0 3=0 4=0 "k"=3',
         'b%d read all lease = 0=-5 1=34 2=0 3=0 4=0 "k"=3' % leader,
         'b3 read all stale 3/1 = 0=-5 1=34 2=0 3=0 4=0 "k"=3',

@@ -14,7 +14,7 @@ from raftnow.raft.message import (
     COMMITTED,
     DISCOVER,
     FORWARD,
-    UNKNOWN,
+    INDETERMINATE,
     VOTE_REQUEST,
 )
 from raftnow.tools.build import ROOT
@@ -157,7 +157,9 @@ def test_an_attacker_who_plays_back_frames_does_no_harm():
     world, faults = campaign.prepare(1, 5, 20, only="replays")
     world.run(20_000)
     assert faults.kinds == ["replays"] and len(world.checks.leaders) == 1
-    assert all(asked.code is not None and asked.code != UNKNOWN for asked in world.proposals[:-5])
+    assert all(
+        asked.code is not None and asked.code != INDETERMINATE for asked in world.proposals[:-5]
+    )
     assert sum(node.driver.refused["replay"] for node in world.nodes.values()) > 20
     with pytest.raises(ValueError, match="only these faults: loss,"):
         campaign.prepare(1, only="rain")
@@ -200,7 +202,7 @@ def test_a_recorded_discover_gets_one_answer_from_the_whole_cluster():
 
 def test_an_old_command_that_is_played_back_does_not_even_reach_the_log():
     """Once, 60 copies a second were written to flash, after the nodes had forgotten the
-    outcome."""
+    result."""
     cluster, heard = BenchCluster(3), []
     world = cluster.world
     cluster.warm_up()

@@ -68,6 +68,6 @@ def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
         one.model.nodes[1].app = evil
         qtbot.mouseMove(one.topology, one.topology._points[1].toPoint())
         texts.append(QToolTip.text())
-        assert boxes(one) and {one.form.outcome, one.invariants.label} <= set(labels)
+        assert boxes(one) and {one.form.result, one.invariants.label} <= set(labels)
         for text in texts:
             assert "&lt;img" in text and "<img" not in text

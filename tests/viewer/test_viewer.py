@@ -90,25 +90,25 @@ def fill(window, node, place, *values):
 
 
 def do(window, qtbot, what, place, *values):
-    """Make the change `what` through node 3; return the text of the outcome."""
+    """Make the change `what` through node 3; return the text of the result."""
     form = window.form
     form.what.setCurrentText(what)
     fill(window, 3, place, *values)
     form.submit()
     qtbot.waitUntil(lambda: form.command.finished)
-    qtbot.waitUntil(lambda: form.command.text in form.outcome.text())
-    return form.outcome.text()
+    qtbot.waitUntil(lambda: form.command.text in form.result.text())
+    return form.result.text()
 
 
 def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
     fill(window, "", 2, 34)
     qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
     assert window.form.command.node == 1, "no node named: the leader"
-    qtbot.waitUntil(lambda: "committed as entry 3" in window.form.outcome.text())
+    qtbot.waitUntil(lambda: "committed as entry 3" in window.form.result.text())
     for node in range(5):
         values = ["0", "0", "34", "0", "0"]
         qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
-    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.outcome.text())
+    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.result.text())
     do(window, qtbot, "set", 2, 35)
     said = "set place 2 to 35: committed"
     qtbot.waitUntil(lambda: said in window.news.text())
@@ -136,7 +136,7 @@ def test_add_compare_and_what_the_nodes_refuse(window, qtbot):
 def test_the_form_explains_what_is_wrong(window, node, index, value, field, words):
     fill(window, node, index, value)
     window.form.submit()
-    assert words in window.form.outcome.text() and window.form.command is None
+    assert words in window.form.result.text() and window.form.command is None
     assert getattr(window.form, field).property("wrong") and window.form.place.text() == index
 
 
@@ -159,21 +159,21 @@ def test_names_texts_and_a_full_database(open_window, qtbot):
         ):
             fill(one, 3, place, value)
             one.form.submit()
-            assert words in one.form.outcome.text() and wrong.property("wrong")
+            assert words in one.form.result.text() and wrong.property("wrong")
 
 
-def test_a_change_with_unknown_outcome_can_be_repeated_and_is_made_once(
+def test_a_change_with_indeterminate_result_can_be_repeated_and_is_made_once(
     window, qtbot, cluster, monkeypatch
 ):
     do(window, qtbot, "set", 0, 1)  # it opens a session
     cluster.network.loses = is_forward
     with monkeypatch.context() as patch:
         patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
-        assert "unknown" in do(window, qtbot, "add", 2, 4)
+        assert "indeterminate" in do(window, qtbot, "add", 2, 4)
     place = window.form.command.session, window.form.command.sequence
     cluster.network.loses = lambda datagram: False
     qtbot.mouseClick(window.form.again, Qt.MouseButton.LeftButton)
-    qtbot.waitUntil(lambda: "committed" in window.form.outcome.text())
+    qtbot.waitUntil(lambda: "committed" in window.form.result.text())
     assert (window.form.command.session, window.form.command.sequence) == place
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 

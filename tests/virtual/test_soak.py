@@ -6,8 +6,8 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.host_ui.client.faults import ADMIN_OPERATIONS
-from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE, Command, Reading
-from raftnow.raft.message import COMMITTED, MISMATCH, REJECTED, STALE, UNKNOWN
+from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE, Command, Reading
+from raftnow.raft.message import COMMITTED, INDETERMINATE, MISMATCH, REJECTED, STALE
 from rigs import __main__ as rigs
 from rigs.virtual.soak import soak
 from rigs.virtual.soak.clients import Notes
@@ -55,10 +55,15 @@ def test_the_soak_notes_what_clients_heard():
     assert told == [(b, boot, {0: 7, 1: 8}) for b, boot in ((1, 1), (2, 2), (1, 1), (1, 3))]
     notes.history.operations.clear()
     command = Command(1, 2, 0, "")
-    for command.state, command.code in ((DONE, 0), (UNSURE, 0), (REFUSED, MISMATCH), (REFUSED, 0)):
+    for command.state, command.code in (
+        (DONE, 0),
+        (STATE_INDETERMINATE, 0),
+        (REFUSED, MISMATCH),
+        (REFUSED, 0),
+    ):
         notes.changed("a", 10, ("set", 3, (4,)), command)
     codes = [operation.code for operation in notes.history.operations]
-    assert codes == [COMMITTED, UNKNOWN, MISMATCH, REJECTED], "the last one never left"
+    assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one never left"
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -70,7 +70,7 @@ def install(page, usb, name):
     usb.choice = name
     page.click("#go")
     page.wait_for_selector("#go:enabled")
-    return page.inner_text("#error") or page.inner_text("#outcome")
+    return page.inner_text("#error") or page.inner_text("#result")
 
 
 def save(page, path):
@@ -135,7 +135,7 @@ def test_a_chip_with_usb_of_its_own_is_another_device_then(page, bench, folder):
         wait_until(lambda: usb.is_micropython("board1"))
         page.click("#choose")
         page.wait_for_selector("#go:enabled")
-        assert "It is up" in page.inner_text("#outcome"), page.inner_text("#error")
+        assert "It is up" in page.inner_text("#result"), page.inner_text("#error")
 
 
 @pytest.mark.parametrize("bench", [1], indirect=True)
@@ -148,7 +148,7 @@ def test_a_board_without_reset_lines_has_buttons(page, usb):
     page.locator("#log").get_by_text("press RESET").wait_for()
     usb.press_reset("board1")
     page.wait_for_selector("#go:enabled")
-    assert "It is up" in page.inner_text("#outcome"), page.inner_text("#error")
+    assert "It is up" in page.inner_text("#result"), page.inner_text("#error")
 
 
 @pytest.mark.parametrize("bench", [1], indirect=True)
@@ -162,7 +162,7 @@ def test_an_adapter_without_high_speed_or_reset_lines_works(page, usb):
     page.locator("#log").get_by_text("press RESET").wait_for()
     usb.press_reset("board1")
     page.wait_for_selector("#go:enabled")
-    assert "It is up" in page.inner_text("#outcome"), page.inner_text("#error")
+    assert "It is up" in page.inner_text("#result"), page.inner_text("#error")
 
 
 @pytest.mark.parametrize("bench", [2], indirect=True)

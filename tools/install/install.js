@@ -103,7 +103,7 @@ async function ask(name, ...how) {
 function show({ error, name, boards, file, saved, ...more }) {
   $("loaded").hidden = true;
   set($("error"), { textContent: error, hidden: !error });
-  ($("work").hidden ? $("choice") : $("outcome")).after($("error"));
+  ($("work").hidden ? $("choice") : $("result")).after($("error"));
   if (!name) return;
   $("choice").hidden = true;
   gateway = more.gateway;
@@ -164,7 +164,7 @@ $("gateway").onsubmit = () => false;
 // A board.
 
 $("go").onclick = async () => {
-  set($("outcome"), { textContent: "", className: "" });
+  set($("result"), { textContent: "", className: "" });
   set($("error"), { textContent: "", hidden: true });
   $("log").replaceChildren();
   $("go").disabled = true;
@@ -173,7 +173,7 @@ $("go").onclick = async () => {
   } catch {
     $("go").disabled = false;
     $("help").open = true;
-    return set($("outcome"), { textContent: "No port was chosen." });
+    return set($("result"), { textContent: "No port was chosen." });
   }
   $("written").hidden = false;
   const typed = { ...gateway, ...Object.fromEntries(new FormData($("gateway"))) };
@@ -182,7 +182,7 @@ $("go").onclick = async () => {
   const isUp = await ask("install", $("role").value, gatewayJson, $("with-app").checked ? $("source").value : "");
   $("written").hidden = true;
   $("written").removeAttribute("value"); // so that it moves until there is one
-  if (isUp) set($("outcome"), { textContent: UP, className: "good" });
+  if (isUp) set($("result"), { textContent: UP, className: "good" });
 };
 
 const isAble = "serial" in navigator && "Suspending" in WebAssembly;

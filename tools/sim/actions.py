@@ -47,7 +47,7 @@ def action(*forms):
 
 @dataclass(eq=False)
 class Proposal:
-    """A proposal and its outcome: `code` is None until the node has answered."""
+    """A proposal and its result: `code` is None until the node has answered."""
 
     node: int
     command: bytes
@@ -235,7 +235,7 @@ class Actions:
         return proposal
 
     def end_proposal(self, proposal: Proposal, code: int, index: int, term: int):
-        """Whoever proposed it learns the outcome."""
+        """Whoever proposed it learns the result."""
         proposal.code, proposal.index, proposal.term = code, index, term
         proposal.answered_us = self.now_us
         if code == COMMITTED:

@@ -5,7 +5,7 @@ The checks in tools.sim.checks look inside the nodes; this one sees only what cl
 
 from raftnow.host_ui.client.database import parsed_command
 from raftnow.host_ui.model.linearizable import History, Operation, check
-from raftnow.raft.message import COMMITTED, REJECTED, UNKNOWN
+from raftnow.raft.message import COMMITTED, INDETERMINATE, REJECTED
 
 LINEARIZABILITY = "linearizability"  # the name of the property
 _STATES = 5000  # the checker gives up after so many; it finds violations much earlier
@@ -35,14 +35,14 @@ def check_linearizability(world):
 def _change(proposal, kind, place, arguments):
     code = proposal.code
     if code is None or code != COMMITTED and code < REJECTED:
-        code = UNKNOWN
+        code = INDETERMINATE
     return Operation(
         client="b%d" % proposal.node,
         kind=kind,
         place=place,
         arguments=arguments,
         called_us=proposal.at_us,
-        returned_us=None if code == UNKNOWN else proposal.answered_us,
+        returned_us=None if code == INDETERMINATE else proposal.answered_us,
         code=code,
     )
 

@@ -18,7 +18,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.names import ROLE_NAMES, TYPE_NAMES
-from raftnow.raft.outcomes import OUTCOME_TEXTS
+from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.sim.actions import Proposal
 from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.scenario_parser import CommandError, form
@@ -113,15 +113,15 @@ class ScenarioOutput(ABC):
             lines.append("%d matches %d%s" % (who & 0xFF, follower.match_index, behind))
         return lines
 
-    @form("outcomes")
-    def outcomes(self):
+    @form("results")
+    def results(self):
         """Print the result of each proposal."""
         lines = []
         for told, several in self._proposed:
             codes = [asked.code for asked in several]
             for code in sorted(set(codes), key=codes.index):
                 count = "%d of them " % codes.count(code) if len(set(codes)) > 1 else ""
-                lines.append("%s: %s%s" % (told, count, _outcome(code)))
+                lines.append("%s: %s%s" % (told, count, _result(code)))
         return lines or ["nobody asked"]
 
     @form("reads")
@@ -129,7 +129,7 @@ class ScenarioOutput(ABC):
         """Print the result of each read."""
         lines = []
         for read in self.world.readings:
-            text = _outcome(read.code)
+            text = _result(read.code)
             if read.code == COMMITTED:
                 text = "%s, entry %d applied" % (_listed(read.values), read.index)
             lines.append("%d: %s" % (read.node, text))
@@ -193,8 +193,8 @@ def _listed(values):
     )
 
 
-def _outcome(code):
-    return "no answer yet" if code is None else OUTCOME_TEXTS[code]
+def _result(code):
+    return "no answer yet" if code is None else RESULT_TEXTS[code]
 
 
 def _together(told):

@@ -7,14 +7,14 @@ import time
 
 from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.client.reads import HEARD_LATELY_MS
-from raftnow.host_ui.client.requests import DONE, REFUSED, UNSURE
+from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
 from raftnow.host_ui.model.linearizable import History, Operation
 from raftnow.raft.database import Database
-from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, REJECTED, STALE, UNKNOWN
+from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 
 PLACES = [*range(6), *"abcdef"]
 THINK_S = 0.15  # average pause between an answer and the next request
-TRIES = 5  # a change with an unknown outcome is tried at most so often
+TRIES = 5  # a change with an indeterminate result is tried at most so often
 PATIENCE = 0.8  # the probability that a client tries it again
 # New values are this far apart, so that additions do not lead from one to another.
 _APART = 1 << 10
@@ -41,16 +41,16 @@ class Notes:
         return self._value
 
     def changed(self, client, called_us, change, command):
-        """Record the outcome of `command`: `client` has asked for `change`, (kind, place,
+        """Record the result of `command`: `client` has asked for `change`, (kind, place,
         arguments), at `called_us`."""
         kind, place, arguments = change
-        code = COMMITTED if command.state == DONE else UNKNOWN
+        code = COMMITTED if command.state == DONE else INDETERMINATE
         if command.state == REFUSED:
             code = max(command.code, REJECTED)
         if code == COMMITTED and kind != "add":
             self.seen[place] = arguments[-1]
         told = {"place": place, "arguments": arguments, "code": code}
-        self._note(client, kind, called_us, None if code == UNKNOWN else now_us(), **told)
+        self._note(client, kind, called_us, None if code == INDETERMINATE else now_us(), **told)
 
     def read(self, client, called_us, reading):
         """Record a read of the database by `client`."""
@@ -144,7 +144,7 @@ class SoakClient:
 
     def _insists(self):
         """Send the same change to another node, with the same number. False if it is finished."""
-        if self._change is None or self._asked is None or self._asked.state != UNSURE:
+        if self._change is None or self._asked is None or self._asked.state != STATE_INDETERMINATE:
             return False
         if self._tries == TRIES or self._random.random() > PATIENCE:
             return False

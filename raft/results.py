@@ -1,11 +1,13 @@
-"""The outcomes of a proposal (raft.message), in words for people."""
+"""The results of a proposal (raft.message), in words for people."""
 
 from raftnow.raft import message
 
-OUTCOME_TEXTS = {
+RESULT_TEXTS = {
     message.ACCEPTED: "taken, not committed yet",
     message.COMMITTED: "committed",
-    message.UNKNOWN: "unknown: no answer came in time, the change may still be committed",
+    message.INDETERMINATE: (
+        "indeterminate: no answer came in time, the change may still be committed"
+    ),
     message.NO_LEADER: "rejected: no leader was found in time, nothing was changed",
     message.BUSY: "rejected: no space just now, or a leadership transfer is under way: try again",
     message.FENCED: "rejected: the write depends on cluster metadata that has changed",
