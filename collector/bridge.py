@@ -124,7 +124,7 @@ class Collector:
         return digest[: protocol.NONCE_SIZE]
 
     def _admit(self, kind, datagram, address, now_ms):
-        """Check a signed datagram, and do what it asks or refuse it."""
+        """Check a signed datagram, and do what it asks or reject it."""
         at = protocol.HEAD_SIZE
         name = bytes(datagram[at : at + protocol.NAME_SIZE])
         nonce = datagram[at + protocol.NAME_SIZE : protocol.NUMBER_AT]
@@ -135,7 +135,7 @@ class Collector:
         if nonce not in known:
             self._prove(asker, now_ms)
         elif not self._authenticator.has_signed(datagram, end):
-            self._tell(protocol.refused(protocol.WRONG_SECRET), address)
+            self._tell(protocol.rejected(protocol.WRONG_SECRET), address)
         else:
             subscriber = self._find(name) or asker
             if number > subscriber.number:  # if not, it is a recording
@@ -164,7 +164,7 @@ class Collector:
             return
         if is_new:
             if len(self._subscribers) == protocol.SUBSCRIBERS_MAX:
-                self._tell(protocol.refused(protocol.FULL), subscriber.address)
+                self._tell(protocol.rejected(protocol.FULL), subscriber.address)
                 return
             self._subscribers.append(subscriber)
         subscriber.until_ms = now_ms + protocol.SUBSCRIPTION_MS
@@ -200,7 +200,7 @@ class Collector:
             if len(self._subscribers) > 1:
                 self._pass_on(frame, subscriber)
             return
-        self._tell(protocol.refused(reason), subscriber.address)
+        self._tell(protocol.rejected(reason), subscriber.address)
 
     def _pass_on(self, frame, sender):
         """Pass a frame of one client to the other clients: the radio does not hear itself."""

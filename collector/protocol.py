@@ -9,7 +9,7 @@ PROVE | | PROVE | collector -> client | name, nonce, which the next signed datag
 SUBSCRIBE | client -> collector | signed: 1 u8; every second, forgotten after 5 s, or by a 0 | |
 WELCOME | collector -> client | name, number, ticks u32 ms, channel u8, the next nonce, tag | |
 FRAMES | collector -> client | datagram sequence u32, then records | | SEND | client -> collector |
-signed: one frame, 28..250 bytes, to put on the air | | REFUSED | collector -> client | reason u8:
+signed: one frame, 28..250 bytes, to put on the air | | REJECTED | collector -> client | reason u8:
 why a SEND did not go on the air |
 
 A signed datagram has the client's name (4 bytes, random at each start), the nonce (8 bytes), a
@@ -42,7 +42,7 @@ SUBSCRIBE = const(1)
 WELCOME = const(2)
 FRAMES = const(3)
 SEND = const(4)
-REFUSED = const(5)
+REJECTED = const(5)
 FIND = const(6)
 PROVE = const(7)
 
@@ -64,7 +64,7 @@ RADIO_FAILED = const(4)
 FULL = const(5)
 WRONG_SECRET = const(6)
 SUBSCRIBERS_MAX = const(4)
-REFUSED_TEXTS = {
+REJECTION_TEXTS = {
     NOT_SUBSCRIBED: "this client is not subscribed: subscribe first",
     TOO_FAST: "too many frames for the collector: slow down",
     BAD_LENGTH: "a frame has 28 to 250 bytes",
@@ -113,9 +113,9 @@ def authenticator(discovery_key):
     return Authenticator(derive(discovery_key, b"door"))
 
 
-def refused(reason):
-    """A REFUSED datagram."""
-    return head(REFUSED) + bytes([reason])
+def rejected(reason):
+    """A REJECTED datagram."""
+    return head(REJECTED) + bytes([reason])
 
 
 def frame_length_ok(length):
@@ -139,8 +139,8 @@ def read_welcome(signer, name, datagram):
     return unpack_from(_WELCOME, datagram, HEAD_SIZE + NAME_SIZE) + (nonce,)  # noqa: RUF005
 
 
-def read_refused(datagram):
-    """Reason of a REFUSED datagram, or None if it is too short."""
+def read_rejected(datagram):
+    """Reason of a REJECTED datagram, or None if it is too short."""
     return datagram[HEAD_SIZE] if len(datagram) > HEAD_SIZE else None
 
 

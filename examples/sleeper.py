@@ -1,6 +1,6 @@
 """A display on a battery: it wakes up, shows the present value, and sleeps again.
 
-Only a learner may sleep: a sleeping voter would be missing from the quorum, so the firmware refuses
+Only a learner may sleep: a sleeping voter would be missing from the quorum, so the firmware rejects
 that. A new node joins as a learner, and is only promoted after it has been up for a minute
 (`promote_ms`). After each sleep, the leader sends what the node has missed, and `get` waits for it.
 """

@@ -170,7 +170,7 @@ def parse(command: bytes) -> tuple | None:
 
 class Database:
     """`values`: {place: value}. At first, the places 0 to 4 hold 0. A snapshot has at most
-    `bytes_max` bytes (up to 65535), which must be the same on all nodes: they have to refuse the
+    `bytes_max` bytes (up to 65535), which must be the same on all nodes: they have to reject the
     same commands.
 
     `changed(place, value)`, if set, is called for each place that changes; the value is None if the

@@ -35,7 +35,7 @@ def test_the_generated_parts_are_up_to_date(path):
         assert other != text and tables.rewritten(path, other) == text
 
 
-def test_a_document_without_a_part_is_refused():
+def test_a_document_without_a_part_is_rejected():
     with pytest.raises(ValueError, match="inside.md has no part 'chip'"):
         tables.rewritten(tables.INSIDE, "")
 

@@ -78,7 +78,7 @@ resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(
 @given(st.one_of(nearly(some_frame()), resealed))
 @SMALL
 def test_the_codec_survives_every_frame(frame):
-    """The codec either refuses a frame, and counts why, or encodes it again to the same bytes."""
+    """The codec either rejects a frame, and counts why, or encodes it again to the same bytes."""
     reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
     message, again = Message(), Message()
     reason = reader.decode(frame, len(frame), message)
@@ -125,14 +125,14 @@ some_datagram = st.lists(records, max_size=5).map(lambda several: datagram(*seve
 @st.composite
 def headed(draw):
     """A valid head of a datagram, followed by any bytes."""
-    kind = draw(st.sampled_from((protocol.WELCOME, protocol.REFUSED)))
+    kind = draw(st.sampled_from((protocol.WELCOME, protocol.REJECTED)))
     return protocol.head(kind) + draw(st.binary(max_size=40))
 
 
 @given(st.one_of(nearly(some_datagram), headed()))
 @SMALL
 def test_every_datagram_can_be_read(data):
-    protocol.kind_of(data), protocol.read_refused(data)
+    protocol.kind_of(data), protocol.read_rejected(data)
     assert protocol.read_welcome(AUTHENTICATOR, b"name", data) is None, "nobody can make one up"
     read = protocol.read_frames(data)
     if read is not None:
@@ -162,7 +162,7 @@ IN_CONFIG = [
     st.dictionaries(st.text(), json_values, max_size=1),
 )
 @settings(max_examples=300, deadline=None)
-def test_a_config_is_refused_with_a_sentence_or_can_be_used(changed, more):
+def test_a_config_is_rejected_with_a_sentence_or_can_be_used(changed, more):
     try:
         config = Config(NODE | changed | more)
     except ConfigError as error:
@@ -176,14 +176,14 @@ def test_a_config_is_refused_with_a_sentence_or_can_be_used(changed, more):
 
 @given(st.one_of(any_file, json_values.map(lambda value: json.dumps(value).encode())))
 @SMALL
-def test_a_config_file_with_anything_in_it_is_refused(tmp_path_factory, data):
+def test_a_config_file_with_anything_in_it_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("config") / "config.json"
     path.write_bytes(data)
     with pytest.raises(ConfigError):
         config_file.load(str(path))
 
 
-def test_a_deeply_nested_file_is_refused(tmp_path):
+def test_a_deeply_nested_file_is_rejected(tmp_path):
     path = tmp_path / "file"
     path.write_bytes(b"[" * 100_000)
     with pytest.raises(ConfigError, match="is not JSON"):
@@ -195,7 +195,7 @@ def test_a_deeply_nested_file_is_refused(tmp_path):
 
 @given(any_file)
 @SMALL
-def test_a_cluster_file_with_anything_in_it_is_refused(tmp_path_factory, data):
+def test_a_cluster_file_with_anything_in_it_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
     path.write_bytes(data)
     with pytest.raises(ClusterError):
@@ -332,7 +332,7 @@ def test_a_state_machine_survives_every_command_and_image(machine, data):
 
 @given(nearly(st.just(bytes((1, 2, 1, 0, 0, 0, 0, 0)))))
 @SMALL
-def test_a_configuration_is_decoded_or_refused(data):
+def test_a_configuration_is_decoded_or_rejected(data):
     try:
         found = membership.decode(data)
     except ValueError:
@@ -412,7 +412,7 @@ def test_a_client_survives_every_datagram(heard):
 def test_a_wrong_configuration_does_not_stop_a_client():
     """The members are read, and a STATUS comes with 20 wrong bytes: the client asks again."""
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
-    client._handshake.refuses = lambda message, now_ms: None
+    client._handshake.drop_reason = lambda message, now_ms: None
     reading = client.read(1, 0, part=MEMBERS)
     members = membership.Configuration([(1, 1, VOTER, 7)])
     asked = {"dst": client.id, "request": reading.request, "part": MEMBERS}

@@ -74,7 +74,7 @@ class BrokerConnection:
 
     def turn(self, now_ms):
         """Take a few messages of the broker, and send it one that it lacks. Raises
-        firmware.gateway.mqtt.Refused, OSError."""
+        firmware.gateway.mqtt.BrokerRejected, OSError."""
         client = self._client
         for _ in range(_MESSAGES_A_TURN):
             # After a break, Mosquitto 2.0 sends more messages than we have asked for.

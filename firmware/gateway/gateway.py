@@ -32,7 +32,7 @@ ACTIVE = const(0)  # for how many seconds, 48 days at most
 NO_ROUTER = const(1)  # MicroPython's status of the Wi-Fi
 FAR_CHANNEL = const(2)  # the router's channel
 NO_BROKER = const(3)
-REFUSED = const(4)  # by the broker: MQTT's reason code
+REJECTED = const(4)  # by the broker: MQTT's reason code
 FAILED = const(5)  # by an unexpected error
 TRIES = const(6)
 NEEDED = const(7)  # it broke off its search for the router, as the majority needs it
@@ -228,7 +228,7 @@ class Gateway:
             return now_ms - self._named_ms < _JOIN_MS
         if now_ms - self._there_ms >= _SILENT_MS or now_ms - self._told_ms >= _MUTE_MS:
             return False
-        if self._said & 0xFF in (NO_BROKER, REFUSED):
+        if self._said & 0xFF in (NO_BROKER, REJECTED):
             return now_ms - self._named_ms < _BROKER_MS
         return self._said & 0xFF == ACTIVE
 
@@ -381,7 +381,7 @@ class Gateway:
     def _run_connection(self):
         """Connect to the broker, and stay until the connection ends."""
         from raftnow.firmware.gateway.entities import BrokerConnection
-        from raftnow.firmware.gateway.mqtt import Refused
+        from raftnow.firmware.gateway.mqtt import BrokerRejected
 
         replica = self._replica
         stream = None
@@ -401,8 +401,8 @@ class Gateway:
                     self._since_ms = replica.now_ms()
                     self._say(ACTIVE)
                 yield
-        except Refused as error:
-            self._say(REFUSED, error.args[0])
+        except BrokerRejected as error:
+            self._say(REJECTED, error.args[0])
         except OSError:
             self._say(NO_BROKER)
         finally:

@@ -30,7 +30,7 @@ STATE_OPTIONS = const(0x04)  # at most once, and first what the broker has kept
 COMMAND_OPTIONS = const(0x25)  # at least once, and only new messages
 
 
-class Refused(Exception):
+class BrokerRejected(Exception):
     """The broker has ended the connection. The argument is its reason code."""
 
 
@@ -142,7 +142,7 @@ class MqttClient:
     def turn(self, now_ms, hears=True):
         """Send packets that wait, and return the next message, (topic, data, number), or None. A
         number other than 0 has to be acknowledged. `hears`: False to take no message now. Raises
-        Refused, OSError."""
+        BrokerRejected, OSError."""
         if self._is_in:
             self._ping_if_due(now_ms)
         while self._out:
@@ -192,7 +192,7 @@ class MqttClient:
         if kind == _CONNACK or kind == _DISCONNECT:
             reason = body[kind == _CONNACK] if body else 0
             if reason or kind == _DISCONNECT:
-                raise Refused(reason)
+                raise BrokerRejected(reason)
             self._is_in = True
             self._unanswered = 0
         elif kind == _PINGRESP and self._unanswered:

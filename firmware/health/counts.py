@@ -9,7 +9,7 @@ from raftnow.raft.wire import DROP_REASONS
 
 # Authentic frames that the node ignored. "late": proposals that it left unread, as frames came
 # faster than it could read them.
-REFUSED = ("replay", "unverified", "own", "no node", "contradiction", "late")
+DRIVER_DROP_REASONS = ("replay", "unverified", "own", "no node", "contradiction", "late")
 # What firmware.radio.espnow.Radio.counts() returns, in this order.
 RADIO = (
     "received",  # frames taken from the receive buffer
@@ -37,10 +37,10 @@ WEAR = (
 )
 
 
-def encode(dropped, refused, radio):
-    """`dropped`, `refused`: dicts by reason; `radio`: numbers as RADIO names them."""
-    numbers = [dropped[name] for name in DROP_REASONS]
-    numbers += [refused[name] for name in REFUSED]
+def encode(codec_drops, driver_drops, radio):
+    """`codec_drops`, `driver_drops`: dicts by reason; `radio`: numbers as RADIO names them."""
+    numbers = [codec_drops[name] for name in DROP_REASONS]
+    numbers += [driver_drops[name] for name in DRIVER_DROP_REASONS]
     numbers += radio
     return _pack(numbers)
 
@@ -75,7 +75,7 @@ def _pack(numbers):
 
 def decode(data):
     """What `encode` has made: {name: number}. Raises ValueError if numbers are missing."""
-    return _unpack(data, DROP_REASONS + REFUSED + RADIO)
+    return _unpack(data, DROP_REASONS + DRIVER_DROP_REASONS + RADIO)
 
 
 def decode_wear(data):

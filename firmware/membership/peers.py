@@ -6,7 +6,7 @@ its own. It knows once the sender has echoed it: a HELLO repeats the `seq` of fr
 has heard, and may ask their senders to answer.
 
     stranger                                           we
-        | -- any frame, at 7100 of its clock -----------> |  refused: unverified
+        | -- any frame, at 7100 of its clock -----------> |  rejected: unverified
         | <-- HELLO at 500 of ours: echo 7100, answer! -- |
         | -- HELLO at 7130: echo 500 -------------------> |  verified from now on
 
@@ -114,7 +114,7 @@ class Peers:
         self._refilled_ms = 0  # the rate limit allows a whole burst again from then on
         self._witnesses_until_ms = 0  # we have asked for witnesses, and take indirect echoes
 
-    def refuses(self, message, now_ms, asks=True):
+    def drop_reason(self, message, now_ms, asks=True):
         """Why `message`, an authentic frame, does not count: "replay" or "unverified". None if it
         counts. With `asks`, our next HELLO asks an unverified sender to answer."""
         if self._epoch != self._codec.epoch:  # our own clock has started again

@@ -106,7 +106,7 @@ class Probe:
             return _NOTHING
         if message.type == codes.HELLO and message.state != codes.JOINED:
             return _NOTHING  # it asks, as we do
-        if self._peers.refuses(message, now_ms) is None and message.type == codes.APPEND:
+        if self._peers.drop_reason(message, now_ms) is None and message.type == codes.APPEND:
             return _HAS_LEADER
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._ask(now_ms)

@@ -215,7 +215,7 @@ class Channels:
             # A question makes other nodes answer: ask only about what would change something.
             matters = not is_of_node or message.channel != self.home
             peers = self._peers
-            if peers.refuses(message, now_ms, matters) is None:
+            if peers.drop_reason(message, now_ms, matters) is None:
                 self._on_announce(message, message.channel, now_ms)
             if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits:
                 self._discover(now_ms)  # verifies the sender

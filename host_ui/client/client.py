@@ -325,7 +325,7 @@ class Client:
         sender = message.sender, message.epoch, message.term
         if message.type == APPEND:
             self._leads = sender
-        heard.reason = self._handshake.refuses(message, now_ms)
+        heard.reason = self._handshake.drop_reason(message, now_ms)
         if heard.reason is not None:
             heard.message = None
             return
@@ -334,7 +334,7 @@ class Client:
         self.other_versions.pop(message.src, None)
         seen = self._reads.heard(message, now_ms)
         if sender == self._leads:
-            # Only the leader of a term sends AppendEntries (§5.2), also if that frame was refused.
+            # Only the leader of a term sends AppendEntries (§5.2), also if that frame was rejected.
             self._led_ms = now_ms
             if self.leader is None or message.term >= self.leader[0]:
                 before, self.leader = self.leader, (message.term, message.src)
@@ -351,7 +351,7 @@ class Client:
             elif message.type == RESULT:
                 to = (message.dst_incarnation, message.dst_epoch)
                 is_ours = to == (self.codec.incarnation, self.codec.epoch)
-                if is_ours and not self._reads.refused(message, now_ms):
+                if is_ours and not self._reads.rejected(message, now_ms):
                     self._commands.result(message, now_ms)
 
     def _change_id(self, now_ms):

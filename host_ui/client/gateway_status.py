@@ -9,7 +9,7 @@ from raftnow.firmware.gateway.gateway import (
     NEEDED,
     NO_BROKER,
     NO_ROUTER,
-    REFUSED,
+    REJECTED,
     TRIES,
 )
 from raftnow.host_ui.client.cluster import Cluster
@@ -48,8 +48,8 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
             "the broker at %(broker)s does not answer" % details,
             "is it on? Is the address right in cluster.toml?",
         ),
-        REFUSED: (
-            "the broker refuses the nodes, with MQTT code %d" % number,
+        REJECTED: (
+            "the broker rejects the nodes, with MQTT code %d" % number,
             "the log of the broker says why",
         ),
         FAILED: ("node %d cannot be the gateway" % active, "'raftnow logs' says why: report it"),
@@ -57,12 +57,12 @@ def described(cluster: Cluster, status: tuple | None) -> dict | None:
     }
     what = known.get(kind, known[FAILED])
     if kind == NO_ROUTER and number in _PASSWORD:
-        what = "the router refuses the password of the Wi-Fi %(wifi)s" % details, _AGAIN
+        what = "the router rejects the password of the Wi-Fi %(wifi)s" % details, _AGAIN
     elif kind == NO_ROUTER and number not in _AWAY:
-        what = "the router refuses the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
-    if kind == REFUSED and number in _USER:
-        what = "the broker refuses the user '%(user)s' or the password" % details, _AGAIN
-    if kind == REFUSED and number == _TAKEN:
+        what = "the router rejects the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
+    if kind == REJECTED and number in _USER:
+        what = "the broker rejects the user '%(user)s' or the password" % details, _AGAIN
+    if kind == REJECTED and number == _TAKEN:
         what = "another cluster with the same name uses this broker", "switch that one off"
     return {
         "active": active,

@@ -23,10 +23,10 @@ class Handshake:
         self._send = send
         self._introduced = introduced
 
-    def refuses(self, message: Message, now_ms: int) -> str | None:
+    def drop_reason(self, message: Message, now_ms: int) -> str | None:
         """Why an authentic frame does not count: "replay" or "unverified". None: it is fresh. If
         that is not certain, a HELLO asks the sender."""
-        reason = self._peers.refuses(message, now_ms)
+        reason = self._peers.drop_reason(message, now_ms)
         self.tick(now_ms)
         return reason
 

@@ -99,7 +99,7 @@ class Link:
         self.host = host
         self.port = port
         self.client = Client(cluster, secret, os.urandom)
-        self.refused = False  # True: no program listens at the port (ICMP)
+        self.rejected = False  # True: no program listens at the port (ICMP)
         self._on_heard = on_heard
         self._file = file
         self._file_read_ms = 0
@@ -163,9 +163,9 @@ class Link:
             except BlockingIOError:
                 break
             except OSError:
-                self.refused = True
+                self.rejected = True
                 continue
-            self.refused = False
+            self.rejected = False
             if self._finds and address != self._address:
                 if self._address is not None or protocol.kind_of(data) != protocol.PROVE:
                     continue
@@ -190,7 +190,7 @@ class Link:
         return heard
 
     def _reload_secret(self, file):
-        """The collector refuses us: read the secret from the cluster file again."""
+        """The collector rejects us: read the secret from the cluster file again."""
         if self.now_ms() - self._file_read_ms >= FILE_EVERY_MS:
             self._file_read_ms = self.now_ms()
             with contextlib.suppress(ClusterError):
@@ -228,7 +228,7 @@ class Link:
         except BlockingIOError:
             pass
         except OSError:
-            self.refused = True
+            self.rejected = True
 
     def silence(self):
         """Why the collector does not answer, as a sentence; None: it does, or had no time yet."""
@@ -243,7 +243,7 @@ class Link:
                 " does it have power, and is this host in its network?" % self.port
             )
         where = "%s port %d" % (self.host, self.port)
-        if self.refused:
+        if self.rejected:
             return "nobody listens on %s: is the collector running there?" % where
         text = "nothing heard from the collector at %s for %d s: is this host in its network?"
         return text % (where, since_ms // 1000)
@@ -409,7 +409,7 @@ class Link:
         """Send `operation` (of firmware.admin) to the leader, and wait until it has begun.
         `target`: the node, channel or number of an app that it is about.
 
-        Raises LinkError if the leader refuses, or does not answer in `timeout_s`; ValueError for a
+        Raises LinkError if the leader rejects, or does not answer in `timeout_s`; ValueError for a
         wrong id.
         """
         if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_PATCH):

@@ -170,7 +170,7 @@ class Reads:
             if reading.node == node:
                 self._ask(reading, now_ms)
 
-    def refused(self, message: Message, now_ms: int) -> bool:
+    def rejected(self, message: Message, now_ms: int) -> bool:
         """Take a RESULT; False if it does not answer a read."""
         reading = self._pending.get(message.request)
         if reading is None or reading.node != message.src:

@@ -17,10 +17,10 @@ class Subscription:
         self.heard_ms = None  # when the collector last answered; None: never
         self.channel = None
         self.lost = 0  # datagrams of the collector that did not arrive
-        self.refused = 0  # how many of our frames it did not send
-        self.refusal = None  # why it refused the last one, as a sentence
+        self.rejected = 0  # how many of our frames it did not send
+        self.rejection = None  # why it rejected the last one, as a sentence
         self.state = None  # of simulated nodes (host_ui.client.simulated)
-        self.denied = None  # why it refuses the subscription, as a sentence
+        self.denied = None  # why it rejects the subscription, as a sentence
         self._nonce = bytes(protocol.NONCE_SIZE)
         self._number = 0  # of the last datagram that we signed
         self._answered = 0  # of the last datagram that the collector answered
@@ -59,12 +59,12 @@ class Subscription:
                 self._ticks_ms = ticks_ms
                 self.heard_ms = now_ms
                 self.denied = None
-        elif kind == protocol.REFUSED:
-            reason = protocol.read_refused(datagram)
-            self.refused += 1
-            self.refusal = protocol.REFUSED_TEXTS.get(reason, "refused for reason %s" % reason)
+        elif kind == protocol.REJECTED:
+            reason = protocol.read_rejected(datagram)
+            self.rejected += 1
+            self.rejection = protocol.REJECTION_TEXTS.get(reason, "rejected for reason %s" % reason)
             if reason in (protocol.FULL, protocol.WRONG_SECRET):
-                self.denied = self.refusal
+                self.denied = self.rejection
         elif kind == simulated.STATE:
             self.state = (
                 simulated.State.read(datagram, self._authenticator, self.name) or self.state

@@ -16,7 +16,7 @@ class Status:
     def __init__(self, link: Link, simulated=None):
         self._link = link
         self._simulated = simulated
-        # Each second: (sent, missed, lost datagrams, refused).
+        # Each second: (sent, missed, lost datagrams, rejected).
         self._counts = deque([(0, 0, 0, 0)], maxlen=1 + LOSS_S)
         self._due_ms = 0
         self._complaint = ""  # a problem of a node's app
@@ -29,7 +29,7 @@ class Status:
             missed = sum(node.missed for node in nodes)
             sent = missed + sum(node.frames for node in nodes)
             subscription = client.subscription
-            self._counts.append((sent, missed, subscription.lost, subscription.refused))
+            self._counts.append((sent, missed, subscription.lost, subscription.rejected))
             failed = min(complaint_texts({b.node_id: b.complaint for b in nodes}), default="")
             self._complaint = failed[:1].upper() + failed[1:]
 
@@ -44,9 +44,9 @@ class Status:
                 f"{', '.join(spoken)} of the protocol, this host {VERSION}: update the older one."
             )
         first, last = self._counts[0], self._counts[-1]
-        sent, missed, datagrams, refused = (b - a for a, b in zip(first, last, strict=True))
-        if refused:
-            return f"The collector refused frames of this host: {client.subscription.refusal}"
+        sent, missed, datagrams, rejected = (b - a for a, b in zip(first, last, strict=True))
+        if rejected:
+            return f"The collector rejected frames of this host: {client.subscription.rejection}"
         if len(self._counts) > LOSS_S and missed > LOSS_MAX * max(1, sent):
             what = f"{100 * missed / sent:.0f} % of the nodes' frames are lost. "
             if self._simulated:

@@ -93,7 +93,7 @@ def _yardstick_us(cluster, nodes):
 
 def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, nodes=5):
     """Writes that are committed per second, if all nodes together offer so many. `cap`: the limit
-    for airtime, percent. `busy`: writes that were refused. `fairness`: writes of the node with the
+    for airtime, percent. `busy`: writes that were rejected. `fairness`: writes of the node with the
     fewest, divided by those of the node with the most. `reserve`: `full` if flash sectors were
     erased before, `none` as after a long load; then the leader transfers leadership once."""
     rows = []

@@ -39,7 +39,7 @@ def protocol_tables():
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
     made["operations"] = markdown(("operation", "what it asks for", "member"), operations)
     made["parts"] = markdown(("part", "content"), admin_names.PART_TEXTS.items())
-    made["refusals"] = markdown(("reason", "text"), sorted(protocol.REFUSED_TEXTS.items()))
+    made["rejections"] = markdown(("reason", "text"), sorted(protocol.REJECTION_TEXTS.items()))
     return made
 
 

@@ -212,7 +212,7 @@ class Model:
         if message.type == VOTE_REQUEST:
             core.leader_contact_ms = -_LONG
         if not core.step(message, 0):
-            raise Broken("node %d refuses a frame of another node: %s" % (core.me, frame))
+            raise Broken("node %d rejects a frame of another node: %s" % (core.me, frame))
 
     def _act(self, core, kind, action, spent):
         if kind in ("deliver", "duplicate"):

@@ -47,7 +47,7 @@ class VirtualAir:
             except (OSError, ValueError, SyntaxError):
                 raise VirtualBoardError("the radio of the virtual boards has ended") from None
         if error:
-            raise VirtualBoardError("the radio refused %s: %s" % (name, error))
+            raise VirtualBoardError("the radio rejected %s: %s" % (name, error))
         return result
 
     def close(self):

@@ -260,9 +260,9 @@ class VirtualBoards:
         """From the next start on, the buttons at these pins are pressed; without pins, none is."""
         self._board(name).options["held"] = pins
 
-    def move_router(self, channel, refusal=0):
+    def move_router(self, channel, rejection=0):
         """Move all routers to another channel (1..13), or switch them off (0). Boards in their
-        network lose the connection, and look for them if they were told to. `refusal`: ESP-IDF's
+        network lose the connection, and look for them if they were told to. `rejection`: ESP-IDF's
         reason (1..255) why the routers let nobody in, 0 if they do."""
         with self._router.open("r+") as file:  # boards read it meanwhile: it is never empty
-            file.write("%02d %03d" % (channel, refusal))
+            file.write("%02d %03d" % (channel, rejection))

@@ -32,7 +32,7 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
     ],
 )
 @pytest.mark.parametrize("is_source", [False, True])
-def test_an_app_that_boards_could_not_run_is_refused(tmp_path, source, why, is_source):
+def test_an_app_that_boards_could_not_run_is_rejected(tmp_path, source, why, is_source):
     (tmp_path / "lamp.py").write_text(source)
     with pytest.raises(BoardError, match=re.escape(why) if "\\" not in why else why):
         load(tmp_path / "lamp.py", is_source)
@@ -97,7 +97,7 @@ async def more(cluster):
 
 
 @pytest.mark.parametrize("name", ["my lamp.py", "lamp.v2.py", "lamp.txt", "time.py", "raftnow.py"])
-def test_a_name_that_boards_could_not_import_is_refused(tmp_path, name):
+def test_a_name_that_boards_could_not_import_is_rejected(tmp_path, name):
     (tmp_path / name).write_text(MAIN)
     with pytest.raises(BoardError, match="rename"):
         load(tmp_path / name)

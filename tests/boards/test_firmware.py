@@ -88,7 +88,7 @@ def with_two_applications(data):
     ],
 )
 @pytest.mark.slow
-def test_an_image_that_we_do_not_know_is_refused(why, damage):
+def test_an_image_that_we_do_not_know_is_rejected(why, damage):
     with pytest.raises(ImageError, match=why + ".*micropython.org/download"):
         firmware_image(images.Image(images.KINDS["ESP32"], damage(official("ESP32").data)))
 
@@ -113,13 +113,13 @@ def test_an_application_can_extend_beyond_the_stock_partition(chip):
         assert address + len(data) <= following
 
 
-def test_a_firmware_that_does_not_fit_is_refused():
+def test_a_firmware_that_does_not_fit_is_rejected():
     modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % bytes(250_000).hex().encode())}
     with pytest.raises(ImageError, match="with our firmware in it is .* bytes too long"):
         firmware_image(official("ESP32-C6"), modules)
 
 
-def test_a_module_that_cannot_be_frozen_is_refused():
+def test_a_module_that_cannot_be_frozen_is_rejected():
     native = b"import micropython\n@micropython.native\ndef f(): pass"
     for path, data, why in (
         ("main.py", build.compiled("main.py", b""), "must stay a file"),

@@ -116,8 +116,8 @@ def test_a_board_that_ran_something_else_is_saved_and_erased(boards, tmp_path, s
     words = ("flash", "--all", "--image", small, "--cluster", file)
     with Bench(boards, 1, small) as bench:
         bench.loaders["board1"].flash[0x1000:0x100B] = b"what it ran"
-        refused = bench.run(*words)
-        assert refused.returncode == 1 and "Nobody is here to be asked" in refused.stderr
+        rejected = bench.run(*words)
+        assert rejected.returncode == 1 and "Nobody is here to be asked" in rejected.stderr
         # It dies while it writes the chip; who has agreed is not asked again.
         killed = bench.run(*words, "--yes", kill_at=15)
         assert killed.returncode == -9 and "writing MicroPython" in killed.stderr
@@ -231,7 +231,7 @@ class Said:
 
 
 @pytest.mark.parametrize("name", ["esp8266", "esp32h2", "esp32p4"])
-def test_a_chip_that_it_does_not_run_on_is_refused(mock, name):
+def test_a_chip_that_it_does_not_run_on_is_rejected(mock, name):
     with pytest.raises(BoardError, match="which raftnow does not run on: take one with ESP32,"):
         Chip(mock(name))
 
@@ -282,7 +282,7 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(monkeypatch,
         assert real.holds(*image.application) and real._esp._port.baudrate == 115200
 
 
-def test_a_small_flash_is_refused(mock, monkeypatch):
+def test_a_small_flash_is_rejected(mock, monkeypatch):
     monkeypatch.setattr(chip.esptool, "detect_flash_size", lambda esp: "2MB")
     with pytest.raises(BoardError, match="has 2MB of flash, and 4MB are needed"):
         Chip(mock("esp32"))
@@ -309,10 +309,10 @@ def test_a_port_where_nobody_answers(monkeypatch):
     ],
 )
 def test_a_port_that_cannot_be_opened(monkeypatch, told, why):
-    def refuse(*_, **__):
+    def reject(*_, **__):
         raise serial.serial.SerialException(*told)
 
-    monkeypatch.setattr(serial.serial, "serial_for_url", refuse)
+    monkeypatch.setattr(serial.serial, "serial_for_url", reject)
     said = Said()
     assert not flash.Flash("none.toml", said).run([Port("/dev/ttyUSB0")])
     assert len(said.lines) == 2 and why in said.lines[1]
@@ -345,9 +345,9 @@ def test_a_board_whose_port_has_another_name_after_it_was_written(monkeypatch):
 def test_which_board_is_asked_for(monkeypatch):
     there = []
     monkeypatch.setattr(ports, "find", lambda: there)
-    with pytest.raises(BoardError, match="no board found: plug one in") as refused:
+    with pytest.raises(BoardError, match="no board found: plug one in") as rejected:
         ports.choose(None, True)
-    head, page = re.search("'(.*)' in (.*)$", str(refused.value)).groups()
+    head, page = re.search("'(.*)' in (.*)$", str(rejected.value)).groups()
     assert "\n## %s\n" % head in (ROOT / page).read_text()
     there += [Port("/dev/ttyUSB0"), Port("/dev/ttyUSB1")]
     with pytest.raises(BoardError, match="there are 2 boards .*: say --all, or which with --port"):

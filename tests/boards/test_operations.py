@@ -311,8 +311,8 @@ def test_backup_destroy_restore(tmp_path):
                     done = raftnow(demo, "backup", str(saved))
                     assert done.exit_code == 0, done.stderr
                 else:
-                    refused = raftnow(demo, "restore", str(saved))
-                    assert "say --yes" in str(refused.exception)
+                    rejected = raftnow(demo, "restore", str(saved))
+                    assert "say --yes" in str(rejected.exception)
                     for told in ("has the values of the backup", "has these values already"):
                         done = raftnow(demo, "restore", str(saved), "--yes")
                         assert done.exit_code == 0 and told in done.stderr, done.stderr

@@ -54,7 +54,7 @@ def test_a_board_has_a_config_only_when_it_has_all_else(tmp_path):
     assert json.loads(board.content[CONFIG]) == {"id": 2}
 
 
-def test_an_app_with_a_mistake_is_refused_with_its_line(tmp_path):
+def test_an_app_with_a_mistake_is_rejected_with_its_line(tmp_path):
     path = tmp_path / "lamp.py"
     with pytest.raises(BoardError, match="cannot read .*lamp.py: No such file"):
         compiled_app(path)

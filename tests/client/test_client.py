@@ -47,7 +47,7 @@ def client(seed=1, secret=SECRET, believes=True):
     """`believes`: it takes every frame for a fresh one (host_ui.client.handshake)."""
     one = Client(NAME, secret, random.Random(seed).randbytes)
     if believes:
-        one._handshake.refuses = lambda message, now_ms: None
+        one._handshake.drop_reason = lambda message, now_ms: None
     return one
 
 
@@ -288,7 +288,7 @@ def test_a_change_for_any_node_waits_for_a_leader():
     assert not [m for m in sent(one) if m.type == FORWARD]
 
 
-def test_if_a_restarted_node_refuses_a_command_the_result_is_indeterminate():
+def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate():
     """Found by the simulator: the node had appended the command before it lost its power."""
     one, node = client(), FakeNode(3)
     command = one.set(3, 0, 1, 0)
@@ -581,7 +581,7 @@ def test_pieces_of_two_applied_indexes_are_never_joined():
     assert one.databases() == {3: (8, dict(enumerate(new)))}
 
 
-def test_a_database_with_a_wrong_digest_is_refused():
+def test_a_database_with_a_wrong_digest_is_rejected():
     one, node = client(), FakeNode(3)
     answer(one, node, [1, 2, 3], digest=12345)
     assert one.databases() == {}
@@ -600,12 +600,12 @@ def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart():
     assert one.subscription.lost == 146
 
 
-def test_refused_frames_are_counted_and_explained():
+def test_rejected_frames_are_counted_and_explained():
     one = client()
-    one.datagram(protocol.refused(protocol.TOO_FAST), 0)
-    assert one.subscription.refused == 1 and "slow down" in one.subscription.refusal
-    one.datagram(protocol.refused(200), 0)
-    assert "200" in one.subscription.refusal
+    one.datagram(protocol.rejected(protocol.TOO_FAST), 0)
+    assert one.subscription.rejected == 1 and "slow down" in one.subscription.rejection
+    one.datagram(protocol.rejected(200), 0)
+    assert "200" in one.subscription.rejection
 
 
 def test_the_old_version_of_a_node_is_forgotten_after_its_update():

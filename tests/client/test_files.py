@@ -136,7 +136,7 @@ def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, place):
         (TABLES.replace("nodes = [1]", "nodes = 'many'"), "'nodes' .* must be a list"),
     ],
 )
-def test_a_malicious_file_is_refused_at_once(file, text, why):
+def test_a_malicious_file_is_rejected_at_once(file, text, why):
     file.write_text(text)
     with pytest.raises(ClusterError, match=why):
         Cluster.load(file)

@@ -9,7 +9,7 @@ from raftnow.firmware.gateway.gateway import (
     NEEDED,
     NO_BROKER,
     NO_ROUTER,
-    REFUSED,
+    REJECTED,
     TRIES,
 )
 from raftnow.host_ui.client import gateway_status
@@ -32,14 +32,14 @@ def test_which_node_serves_the_broker_and_since_when():
     ("kind", "number", "what"),
     [
         (NO_ROUTER, 201, "finds the Wi-Fi Home"),
-        (NO_ROUTER, 202, "refuses the password of the Wi-Fi Home"),
-        (NO_ROUTER, 5, "refuses the nodes: Wi-Fi's reason 5"),
+        (NO_ROUTER, 202, "rejects the password of the Wi-Fi Home"),
+        (NO_ROUTER, 5, "rejects the nodes: Wi-Fi's reason 5"),
         (NEEDED, 0, "the majority cannot spare it"),
         (FAR_CHANNEL, 11, "on channel 11"),
         (NO_BROKER, 0, "10.0.0.5 does not answer"),
-        (REFUSED, 0x87, "refuses the user 'me'"),
-        (REFUSED, 0x8E, "another cluster with the same name"),
-        (REFUSED, 0x97, "code 151"),
+        (REJECTED, 0x87, "rejects the user 'me'"),
+        (REJECTED, 0x8E, "another cluster with the same name"),
+        (REJECTED, 0x97, "code 151"),
         (FAILED, 0, "node 3 cannot"),
         (TRIES, 0, "yet"),
         (99, 0, "node 3 cannot"),

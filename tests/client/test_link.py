@@ -87,7 +87,7 @@ def test_a_write_at_the_moment_when_the_leader_dies_goes_to_the_next_one(cluster
         assert link.read(2, 5).values[2] == 34
 
 
-def test_a_refused_change(cluster):
+def test_a_rejected_change(cluster):
     with cluster.link() as link:
         command = link.ask("cas", 1, 2, (9, 1), 5)
         assert command.state == requests.REFUSED and "holds another value" in command.text
@@ -122,7 +122,7 @@ def test_a_collector_that_serves_others_says_so(monkeypatch):
         collector.bind(("127.0.0.1", 0))
         with Link("127.0.0.1", collector.getsockname()[1], "test", b"x" * 32) as link:
             link.pump()
-            collector.sendto(protocol.refused(protocol.FULL), collector.recvfrom(99)[1])
+            collector.sendto(protocol.rejected(protocol.FULL), collector.recvfrom(99)[1])
             with pytest.raises(LinkError, match="serves 4 clients already"):
                 link.wait_leader(WAIT_S)
 

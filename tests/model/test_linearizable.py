@@ -149,7 +149,7 @@ def test_a_linearizable_history_is_accepted(name):
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_another_history_is_refused(name):
+def test_another_history_is_rejected(name):
     lines, named = BAD[name]
     verdict = check(parse(lines))
     assert not verdict.ok and not verdict.undecided

@@ -64,7 +64,7 @@ def test_a_conflict_deletes_what_follows_and_nothing_else_does():
     assert log.up_to(9) is log and Log.piece(4, 2).up_to(3) is None
 
 
-def test_an_impossible_log_is_refused():
+def test_an_impossible_log_is_rejected():
     for runs, last in (([], 3), ([(4, 1), (2, 2)], 5), ([(4, 1)], 3)):
         with pytest.raises(ValueError):
             Log(runs, last)

@@ -153,7 +153,7 @@ def test_a_line_with_any_content_does_no_harm(good, name, value):
         (None, "No such file"),
     ],
 )
-def test_a_file_that_is_not_a_recording_is_refused(tmp_path, content, words):
+def test_a_file_that_is_not_a_recording_is_rejected(tmp_path, content, words):
     path = tmp_path / "odd.raftlog"
     if content is not None:
         path.write_bytes(content)

@@ -2,7 +2,7 @@
 
 import pytest
 
-SLOW = {"test_a_router_that_restarts_moves_and_refuses"}
+SLOW = {"test_a_router_that_restarts_moves_and_rejects"}
 
 
 def pytest_itemcollected(item):

@@ -1,4 +1,4 @@
-"""Entries for a candidate (docs/protocol.md): a node that refuses a short log sends what it
+"""Entries for a candidate (docs/protocol.md): a node that rejects a short log sends what it
 lacks."""
 
 from raftnow.raft.database import set_command
@@ -39,7 +39,7 @@ def stands(table, me, *at):
     return sent
 
 
-def test_who_refuses_a_short_log_sends_what_it_lacks():
+def test_who_rejects_a_short_log_sends_what_it_lacks():
     """What was sent is durable, and not committed; the helper keeps its vote and its role."""
     table = constrained()
     helper, raft = table[2], table[3]

@@ -196,7 +196,7 @@ def test_if_a_callback_raises_it_is_reported_and_the_others_are_called():
     assert told == [5]
 
 
-def test_too_many_proposals_at_once_are_refused_as_busy():
+def test_too_many_proposals_at_once_are_rejected_as_busy():
     nodes = Nodes()
     results = []
 

@@ -1,4 +1,4 @@
-"""A wrong config is refused, and the error names the setting."""
+"""A wrong config is rejected, and the error names the setting."""
 
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.raft.message import VOTER

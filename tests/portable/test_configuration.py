@@ -36,7 +36,7 @@ def test_a_majority_is_more_than_half_of_the_voters():
         assert Configuration(members).majority == majority
 
 
-def test_what_is_no_configuration_is_refused():
+def test_what_is_no_configuration_is_rejected():
     """Each malformed form, and the place where it is wrong."""
 
     def member(me=2, role=VOTER, incarnation=1, chip=0):
@@ -75,7 +75,7 @@ def test_a_removed_id_keeps_its_incarnation():
     assert first.find(2) == (4, VOTER, 22), "a configuration does not change"
 
 
-def test_more_ids_than_fit_into_one_frame_are_refused():
+def test_more_ids_than_fit_into_one_frame_are_rejected():
     members = [(me, 1, VOTER, 0) for me in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
     assert entries.size_of(entry, 0) <= FREE_IN_APPEND

@@ -1,4 +1,4 @@
-"""The database: every operation, every refusal, and the same bytes on both interpreters."""
+"""The database: every operation, every rejection, and the same bytes on both interpreters."""
 
 from raftnow.raft.database import (
     BYTES_MAX,
@@ -82,7 +82,7 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
 
 def test_cas_changes_only_what_it_expects():
     machine = holding({"owner": 3})
-    # What is applied before it may yet make it match: no reason to refuse it early.
+    # What is applied before it may yet make it match: no reason to reject it early.
     assert machine.check(cas_command("owner", None, 4)) == COMMITTED
     assert machine.apply(cas_command("owner", None, 4)) == MISMATCH
     assert machine.apply(cas_command("owner", "3", 4)) == MISMATCH, "a text is no number"
@@ -92,7 +92,7 @@ def test_cas_changes_only_what_it_expects():
     assert machine.values == {} and machine.apply(cas_command("owner", None, 5)) == COMMITTED
 
 
-def test_what_does_not_fit_is_refused_with_a_sentence():
+def test_what_does_not_fit_is_rejected_with_a_sentence():
     wrong = (-1, 0x10000, None, b"lamp", True, "", "k" * (NAME_MAX + 1), "é" * 17, "2", "007")
     for build in (set_command, add_command, lambda place, value: cas_command(place, None, value)):
         for place in wrong:

@@ -121,7 +121,7 @@ def test_a_higher_term_makes_a_leader_step_down():
 
 
 def test_an_old_leader_learns_its_fate_from_an_answer():
-    """§5.1: a stale AppendEntries is refused with the newer term."""
+    """§5.1: a stale AppendEntries is rejected with the newer term."""
     table = led()
     table.cut = {(2, 1), (3, 1)}
     table.elect(2)
@@ -174,14 +174,14 @@ def test_votes_come_in_turn_until_somebody_leads():
         assert raft.outbox.waiting == votes
 
 
-def test_a_refusal_is_no_vote():
+def test_a_rejection_is_no_vote():
     table = Table()
     stand(table, 1)
-    refusal = told(VOTE, 2, 1, dst=1, flags=0)
-    table[1].step(refusal, table.now_ms)
+    rejection = told(VOTE, 2, 1, dst=1, flags=0)
+    table[1].step(rejection, table.now_ms)
     assert table[1].role == CANDIDATE
-    refusal.flags = GRANTED
-    table[1].step(refusal, table.now_ms)
+    rejection.flags = GRANTED
+    table[1].step(rejection, table.now_ms)
     assert table[1].role == LEADER
 
 

@@ -118,10 +118,10 @@ def test_a_recorded_fault_does_nothing():
     testbed.run(1500)
     testbed[me].radio.heard.append(recorded)
     assert sent(testbed, me, 200) > 0
-    assert testbed[me].driver.refused["replay"] == 1
+    assert testbed[me].driver.drops["replay"] == 1
 
 
-def test_an_invalid_fault_is_refused():
+def test_an_invalid_fault_is_rejected():
     testbed = FaultyTestbed()
     me = testbed.leader().number
     assert testbed.inject(me, 99) == BAD_ADMIN_REQUEST

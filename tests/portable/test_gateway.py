@@ -3,7 +3,7 @@
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
 from raftnow.firmware.gateway.entities import identifier, level, place_of, typed
-from raftnow.firmware.gateway.gateway import ACTIVE, NO_ROUTER, REFUSED, Settings, read_status
+from raftnow.firmware.gateway.gateway import ACTIVE, NO_ROUTER, REJECTED, Settings, read_status
 from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.raft.database import set_command
 from raftnow.raft.message import BUSY, COMMITTED
@@ -174,16 +174,16 @@ def test_without_a_router_nodes_look_for_it_less_and_less():
     house.until(house.is_online, 70_000)
 
 
-def test_a_broker_that_refuses_for_a_while():
+def test_a_broker_that_rejects_for_a_while():
     house = House()
     first = house.named()
     house.broker.reason = 0x86
     house.broker.connection.say(0xE0, b"\x8b")
-    house.until(lambda: house.status()[2:] == (REFUSED, 0x86))
+    house.until(lambda: house.status()[2:] == (REJECTED, 0x86))
     house.run(20_000)
     house.broker.reason = 0
     assert house.until(house.is_online) < 3000
-    assert house.named() == first, "others would be refused, too"
+    assert house.named() == first, "others would be rejected, too"
 
 
 def test_a_node_whose_app_reads_a_lot_does_not_stand_still():
@@ -209,7 +209,7 @@ def test_the_cluster_follows_the_router():
     assert {node.driver.channels.home for node in house.on()} == {6}
 
 
-def test_a_router_that_restarts_moves_and_refuses():
+def test_a_router_that_restarts_moves_and_rejects():
     """The cluster never loses its leader by that, nor a change; and soon after, a node serves."""
     house = House(5)
     term = house.leader().raft.term
@@ -217,10 +217,10 @@ def test_a_router_that_restarts_moves_and_refuses():
         house.broker.has_router = False
         house.run(2000)
         house.broker.channel = (1, 6, 11)[wanted % 3]
-        house.broker.refusal = (0, 5, 15, 203)[wanted % 4]
-        house.broker.has_router = house.broker.refusal != 0
+        house.broker.rejection = (0, 5, 15, 203)[wanted % 4]
+        house.broker.has_router = house.broker.rejection != 0
         house.run((2000, 7000, 30_000, 60_000, 180_000)[wanted % 5])
-        house.broker.refusal = 0
+        house.broker.rejection = 0
         house.broker.has_router = True
         house.want(1, str(wanted))
         house.until(lambda: house.told("database/1") == str(wanted), 30_000)  # noqa: B023
@@ -303,7 +303,7 @@ def test_a_home_assistant_that_starts_is_told_all():
     house.until(lambda: house.told("database/lamp") and house.told("node/3"))
 
 
-def test_what_nobody_can_mean_is_refused_and_harms_nobody():
+def test_what_nobody_can_mean_is_rejected_and_harms_nobody():
     house = House()
     answers = []
     for place, text in (("1", "22.5"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):

@@ -162,7 +162,7 @@ def test_a_journal_that_has_grown_asks_for_a_rewrite():
         assert recovered(backend).term == 3999, backend.name
 
 
-def test_counters_beyond_30_bits_are_refused():
+def test_counters_beyond_30_bits_are_rejected():
     journal = Journal(MemoryStore())
     raises(ValueError, journal.hard_state, 1 << 30, 0)
     raises(ValueError, journal.epoch, -1)

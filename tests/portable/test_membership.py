@@ -126,7 +126,7 @@ def test_no_change_while_leadership_is_handed_over():
     raises(Busy, table[1].propose, b"")
 
 
-def test_two_voters_at_once_are_refused():
+def test_two_voters_at_once_are_rejected():
     """Thesis 4.1: only then have any two majorities a member in common. To put another node into
     a voter's place is two: one goes, one comes."""
     table = led()
@@ -136,7 +136,7 @@ def test_two_voters_at_once_are_refused():
     change(table[1], 3, 2, LEARNER, 33)
 
 
-def test_a_change_that_leaves_no_majority_that_is_heard_is_refused():
+def test_a_change_that_leaves_no_majority_that_is_heard_is_rejected():
     """It would never be committed, and neither would later entries."""
     table = led()
     table.isolate(2)
@@ -180,7 +180,7 @@ def test_an_ack_that_waited_shows_nothing_of_now():
     raises(ValueError, change_role, table[1], 2, LEARNER)
 
 
-def test_an_admin_request_that_cannot_be_or_changes_nothing_is_refused():
+def test_an_admin_request_that_cannot_be_or_changes_nothing_is_rejected():
     table = led()
     for member, role in ((9, VOTER), (9, REMOVED), (2, VOTER)):
         assert "node %d" % member in str(raises(ValueError, change_role, table[1], member, role))

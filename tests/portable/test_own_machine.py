@@ -33,7 +33,7 @@ def test_plan_and_forget():
     assert len(set_command(1439, 100)) <= COMMAND_MAX
 
 
-def test_what_does_not_fit_is_refused():
+def test_what_does_not_fit_is_rejected():
     for minute, percent in ((-1, 0), (1440, 0), (0, -1), (0, 101), (0, 256)):
         raises(ValueError, set_command, minute, percent)
     machine = lit((420, 80))

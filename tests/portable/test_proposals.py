@@ -234,7 +234,7 @@ def test_a_client_hears_taken_then_committed_and_a_repeat_changes_nothing():
     assert table[1].log.last_index == last + 1
 
 
-def test_a_command_of_a_session_that_made_space_is_refused_never_applied():
+def test_a_command_of_a_session_that_made_space_is_rejected_never_applied():
     table = led()
     session = opened(table)
     for number in range(SESSIONS_MAX):
@@ -281,7 +281,7 @@ def test_what_waits_for_a_frame_under_way_goes_out_in_one():
 
 
 def test_commands_that_share_an_entry_are_taken_one_by_one():
-    """A wrong command is refused alone, under its own number. Copies of the entry do no harm."""
+    """A wrong command is rejected alone, under its own number. Copies of the entry do no harm."""
     table = led()
     ask(table, 2, set_command(0, 1))
     table.frames[:] = []
@@ -374,7 +374,7 @@ def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_spac
 # Load.
 
 
-def test_an_opening_or_a_command_that_fits_into_no_append_entries_is_refused():
+def test_an_opening_or_a_command_that_fits_into_no_append_entries_is_rejected():
     """A FORWARD carries more than an AppendEntries has space for: a leader that took it would never
     come to the end of its log in `replication.broadcast`."""
     table = led()

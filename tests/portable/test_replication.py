@@ -219,14 +219,14 @@ def test_the_last_index_is_not_given_away_twice():
     assert not may_change(raft)
 
 
-def test_a_refusal_that_comes_behind_later_acks_is_old_news():
+def test_a_rejection_that_comes_behind_later_acks_is_old_news():
     """CCF #5927, #6000, #6016: what was acknowledged is durable there."""
     table = led()
     raft = table[1]
     table.write(1, set_command(0, 1))
     follower = raft.followers[name(2)]
     match_index, acked_seq = follower.match_index, follower.acked_seq
-    refusal = told(ACK, 2, 1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1)
-    refusal.dst = 1
-    raft.step(refusal, table.now_ms)
+    rejection = told(ACK, 2, 1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1)
+    rejection.dst = 1
+    raft.step(rejection, table.now_ms)
     assert follower.match_index == match_index == 2 and not follower.is_behind()

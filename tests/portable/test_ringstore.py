@@ -225,7 +225,7 @@ def test_random_bytes_on_the_flash_are_an_empty_journal():
     assert opened(chip)[1].term == 399
 
 
-def test_a_partition_that_is_too_small_is_refused():
+def test_a_partition_that_is_too_small_is_rejected():
     assert "8" in str(raises(ValueError, RingStore, MemoryFlash(7)))
 
 
@@ -272,14 +272,14 @@ def test_a_node_starts_again_after_a_write_to_a_worn_bit():
 
 
 class Stubborn(MemoryFlash):
-    """The first `refusals` erases report success, but leave one bit programmed."""
+    """The first `rejections` erases report success, but leave one bit programmed."""
 
-    refusals = 0
+    rejections = 0
 
     def ioctl(self, op, arg):
         answer = super().ioctl(op, arg)
-        if op == 6 and self.refusals:
-            self.refusals -= 1
+        if op == 6 and self.rejections:
+            self.rejections -= 1
             self.image[arg * SECTOR + 4000] = 0xFE
         return answer
 
@@ -287,7 +287,7 @@ class Stubborn(MemoryFlash):
 def test_a_failed_erase_is_noticed():
     flash()
     chip = Stubborn(8, Rng(1), IMAGE)
-    chip.refusals = 2
+    chip.rejections = 2
     journal, _ = opened(chip)
     assert journal.store.bad == 2
     fill(journal, range(1, 400))

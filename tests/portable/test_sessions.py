@@ -254,7 +254,7 @@ def test_every_result_fits_into_an_image():
     assert len(table.snapshot()) == 20 + SESSIONS_MAX * (20 + 6 * WINDOW) < 3000
 
 
-def test_a_damaged_image_is_refused_and_changes_nothing():
+def test_a_damaged_image_is_rejected_and_changes_nothing():
     table = opened(ALICE, BOB)
     for sequence in (1, 2):
         give(table, 2 + sequence, 1, sequence, sequence - 1)

@@ -211,8 +211,8 @@ def test_a_damaged_image_is_wanted_again():
     assert raft.commit_index == 50
 
 
-def test_the_refusal_of_an_old_frame_is_no_gap_report():
-    """A follower in the leader's new term refuses a late heartbeat of the old one with index 0. The
+def test_the_rejection_of_an_old_frame_is_no_gap_report():
+    """A follower in the leader's new term rejects a late heartbeat of the old one with index 0. The
     leader takes that for 'I have nothing', and sends a whole snapshot to a node that lacks
     nothing."""
     table = Table(3, Settings(snapshot_entries=4, keep_entries=0))

@@ -336,7 +336,7 @@ def test_caught_a_session_table_that_is_not_in_the_snapshot(monkeypatch):
 
 
 @pytest.mark.parametrize("named", (False, True), ids=("no entry", "its entry"))
-def test_caught_a_wrong_refusal(monkeypatch, named):
+def test_caught_a_wrong_rejection(monkeypatch, named):
     answer_what_is_sent(monkeypatch, NO_LEADER, named)
     caught_in_a_swarm("exactly once", swarm, 3)
 

@@ -104,13 +104,13 @@ def test_caught_deleting_without_a_conflict(monkeypatch):
 
 
 def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
-    """The refusal names an entry that the leader has already acknowledged, so the leader ignores it
-    as an old one."""
+    """The rejection names an entry that the leader has already acknowledged, so the leader ignores
+    it as an old one."""
 
-    def refuses_still(raft, follower, message):
+    def rejects_still(raft, follower, message):
         return message.acked_seq > raft.first_seq and message.index > follower.match_index
 
-    monkeypatch.setattr(replication, "_refuses_still", refuses_still)
+    monkeypatch.setattr(replication, "_is_current_rejection", rejects_still)
     caught("progress: leader 1 does not bring node", {"timeout": 1})
 
 

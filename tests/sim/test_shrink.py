@@ -92,14 +92,14 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
 def test_a_run_that_breaks_nothing_is_not_shrunk():
     with pytest.raises(NotShrunk, match="seed 1 breaks nothing"):
         shrink(1, NODES, 2)
-    refused = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
-    assert refused.exit_code == 1 and "breaks nothing" in refused.stderr
+    rejected = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
+    assert rejected.exit_code == 1 and "breaks nothing" in rejected.stderr
 
 
 @pytest.mark.parametrize("words", [("play", "no-such-file"), ("play", ".")])
 def test_a_file_that_cannot_be_read_gives_an_error(words):
-    refused = raftnow(*words)
-    assert refused.exit_code == 1 and "cannot read" in refused.stderr
+    rejected = raftnow(*words)
+    assert rejected.exit_code == 1 and "cannot read" in rejected.stderr
 
 
 @pytest.mark.parametrize("seed", slow_except([1], range(1, 13)))

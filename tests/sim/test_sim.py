@@ -160,7 +160,7 @@ def test_an_attacker_who_plays_back_frames_does_no_harm():
     assert all(
         asked.code is not None and asked.code != INDETERMINATE for asked in world.proposals[:-5]
     )
-    assert sum(node.driver.refused["replay"] for node in world.nodes.values()) > 20
+    assert sum(node.driver.drops["replay"] for node in world.nodes.values()) > 20
     with pytest.raises(ValueError, match="only these faults: loss,"):
         campaign.prepare(1, only="rain")
 

@@ -79,13 +79,13 @@ def test_keys_act_on_the_chosen_node_and_b_ends_all_faults(window, qtbot):
     assert set(window._simulated.done) == {"heal"}
 
 
-def test_a_fault_that_nodes_refuse_is_not_shown(window, qtbot, cluster):
+def test_a_fault_that_nodes_reject_is_not_shown(window, qtbot, cluster):
     for node in cluster.nodes.values():
         node.driver.requests._faults = None
     press(qtbot, window, "4P")
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
-    refused = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
-    qtbot.waitUntil(lambda: len(refused()) == 5)
+    matching_events = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
+    qtbot.waitUntil(lambda: len(matching_events()) == 5)
     assert acts(window) == [] and window.topology.groups == []
 
 

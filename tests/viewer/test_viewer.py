@@ -114,7 +114,7 @@ def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
     qtbot.waitUntil(lambda: said in window.news.text())
 
 
-def test_add_compare_and_what_the_nodes_refuse(window, qtbot):
+def test_add_compare_and_what_the_nodes_reject(window, qtbot):
     assert "committed" in do(window, qtbot, "add", 2, 4)
     assert "rejected" in do(window, qtbot, "set if", 2, 30, 7)
     assert "committed" in do(window, qtbot, "set if", 2, 4, 7)
@@ -251,21 +251,21 @@ def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
 
 def simulated_status():
     """The Status of a demo, and its Subscription."""
-    subscription = SimpleNamespace(refused=0, refusal="slow down", lost=0)
+    subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0)
     client = SimpleNamespace(other_versions={}, subscription=subscription)
     return Status(SimpleNamespace(diagnosis=str, client=client), simulated=True), subscription
 
 
-def test_refused_frames_are_reported_for_five_seconds():
+def test_rejected_frames_are_reported_for_five_seconds():
     status, subscription = simulated_status()
     reported = []
     for second in range(12):
-        subscription.refused += second == 3
+        subscription.rejected += second == 3
         status.tick(SimpleNamespace(nodes={}), 1000 * second)
         reported.append(status.diagnosis())
     assert (
         reported
-        == [""] * 3 + ["The collector refused frames of this host: slow down"] * 5 + [""] * 4
+        == [""] * 3 + ["The collector rejected frames of this host: slow down"] * 5 + [""] * 4
     )
 
 

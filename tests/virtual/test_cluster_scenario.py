@@ -87,8 +87,8 @@ def test_a_minority_is_cut_off_and_heals(demo, link):
     assert committed(link, link.client.leader[1], 0, 100).log_term > term_before
     for node in (leader, follower):
         with Link.to(demo.cluster) as other:  # which gives up soon
-            refused = other.set(node, 1, 666, 2)
-            assert refused.state != "committed", refused.text
+            rejected = other.set(node, 1, 666, 2)
+            assert rejected.state != "committed", rejected.text
         assert link.read(node, 2).values is None, "nothing rather than something old"
     demo.boards.air.heal()
     wait_equal(link, demo, [100, 2, 3, 4, 5])

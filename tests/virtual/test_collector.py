@@ -192,7 +192,7 @@ def test_a_further_client_ends_no_subscription(air):
     assert [told[3] for _, told in subscriptions[:-1]] == [
         protocol.WELCOME
     ] * protocol.SUBSCRIBERS_MAX
-    assert subscriptions[-1][1] == protocol.refused(protocol.FULL)
+    assert subscriptions[-1][1] == protocol.rejected(protocol.FULL)
     network.hears((subscriptions[0][0].subscribe(stays=False), places[0]))
     assert network.subscribe(places[-1])[1][3] == protocol.WELCOME
 
@@ -213,7 +213,7 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
     )
     network.hears((owner.subscribe(stays=False), at_owner))
     thief, answer = network.subscribe(at_thief, secret=bytes(32))
-    assert answer == protocol.refused(protocol.WRONG_SECRET)
+    assert answer == protocol.rejected(protocol.WRONG_SECRET)
     tries = [
         thief.subscribe(),
         thief.send(admin_request),
@@ -225,11 +225,11 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
         for datagram in tries:
             answers = network.hears((datagram, place), now_ms=100)
             assert sum(len(told) for told, _ in answers) <= len(datagram)
-            assert all(told[3] in (protocol.PROVE, protocol.REFUSED) for told, _ in answers)
+            assert all(told[3] in (protocol.PROVE, protocol.REJECTED) for told, _ in answers)
     assert air.sent == [admin_request]
 
 
-def test_a_delayed_datagram_is_refused(air):
+def test_a_delayed_datagram_is_rejected(air):
     network = Network(air)
     place = ("10.0.0.1", 5)
     subscription, _ = network.subscribe(place)

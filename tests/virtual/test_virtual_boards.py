@@ -312,7 +312,7 @@ def test_only_the_owner_can_read_the_files_of_virtual_boards(tmp_path):
     assert (tmp_path / "board").stat().st_mode & 0o077 == 0
 
 
-def test_wrong_use_is_refused(boards):
+def test_wrong_use_is_rejected(boards):
     boards.add("board")
     with pytest.raises(VirtualBoardError, match="already"):
         boards.add("board")

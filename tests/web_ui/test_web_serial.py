@@ -110,8 +110,8 @@ def test_a_port_has_the_limits_of_a_real_one(page, usb, boards):
         page.evaluate("void open(location)")
     tab = opened.value
     tab.evaluate("navigator.serial.getPorts().then(([port]) => { self.port = port; })")
-    refused = "NetworkError: Failed to open serial port."
-    assert tab.evaluate("said(port.open({baudRate: 115200}))") == refused
+    rejected = "NetworkError: Failed to open serial port."
+    assert tab.evaluate("said(port.open({baudRate: 115200}))") == rejected
     page.evaluate("self.reader = port.readable.getReader()")
     assert said("port.close()").startswith("TypeError")
     page.evaluate("() => void (self.lost = said(reader.closed))")
@@ -119,7 +119,7 @@ def test_a_port_has_the_limits_of_a_real_one(page, usb, boards):
     assert page.evaluate("lost") == _LOST and page.evaluate("port.readable") is None
     page.evaluate("reader.releaseLock()")
     assert said("port.close()") == "done"
-    assert said("port.open({baudRate: 115200})") == refused
+    assert said("port.open({baudRate: 115200})") == rejected
     usb.plug("board1")
     page.wait_for_function("events.length > 1")
     assert page.evaluate("events") == [["disconnect", True], ["connect", False]]

@@ -66,7 +66,7 @@ class Chip:
         size = self._call(esptool.detect_flash_size)
         self.flash_bytes = flash_size_bytes(size) or 0
         if self.flash_bytes < partitions.MIN_FLASH_BYTES:
-            self._refuse("%s of flash, and 4MB are needed" % size)
+            self._reject("%s of flash, and 4MB are needed" % size)
 
     def _connect(self, advice: str = _NO_ANSWER) -> None:
         """Reset the chip into its bootloader, at 115200 baud. `advice`: if it does not answer."""
@@ -80,7 +80,7 @@ class Chip:
                 raise NotRunning(advice % self.port) from None
             raise
         if self._esp.CHIP_NAME not in images.KINDS:
-            self._refuse("an %s, which raftnow does not run on" % self._esp.CHIP_NAME)
+            self._reject("an %s, which raftnow does not run on" % self._esp.CHIP_NAME)
         self.kind = images.KINDS[self._esp.CHIP_NAME]
         if self._is_real:
             self._connected = esptool.run_stub(self._esp)
@@ -117,7 +117,7 @@ class Chip:
         assert self._connected is not None
         return self._connected
 
-    def _refuse(self, what):
+    def _reject(self, what):
         self.close()
         text = "the board at %s has %s: take one with %s"
         raise BoardError(text % (self.port, what, ", ".join(images.KINDS)))

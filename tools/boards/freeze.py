@@ -3,7 +3,7 @@
 A frozen module runs from flash: its code, names and constants need no heap. Usually, MicroPython's
 build compiles tables of these modules into the firmware. Here, we write the same tables after the
 constants of a finished application, so that nobody needs a compiler. If anything in the application
-is not as expected, we refuse it.
+is not as expected, we reject it.
 """
 
 import io

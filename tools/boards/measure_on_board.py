@@ -98,7 +98,7 @@ def median_us(run, *arguments):
 def decode_us():
     length = driver.codec.encode(message, frame)
     if driver.codec.decode(frame, length, message) is not None:
-        raise ValueError("a frame of its own is refused")
+        raise ValueError("a frame of its own is rejected")
     return median_us(driver.codec.decode, frame, length, message)
 
 

@@ -103,4 +103,4 @@ def _wait_for_all(cluster, say):
         text = "nodes %s do not answer yet: they change to the new secret when they hear the others"
         say(text % ", ".join(map(str, sorted(silent))))
     else:
-        say("all boards use the new secret now, and refuse the old one")
+        say("all boards use the new secret now, and reject the old one")

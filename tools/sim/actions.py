@@ -253,7 +253,8 @@ class Actions:
 
     @action("admin transfer A", "order transfer A")
     def transfer(self, target: int) -> bool:
-        """Tell the leader to transfer leadership to A. Prints `refused` if that is not possible."""
+        """Tell the leader to transfer leadership to A. Prints `rejected` if that is not
+        possible."""
         return self._on_leader(lambda raft: raft.transfer(target))
 
     @action("admin ROLE A", "order ROLE A")

@@ -18,7 +18,7 @@ what clients, radio and flash add to it.
     database               a node's database is the result of the committed entries up to there
     apps               a node runs only apps that the cluster has decided on
     durability             if a client was told COMMITTED, that entry is committed for ever
-    exactly once           a command is applied at most once, and never after it was refused
+    exactly once           a command is applied at most once, and never after it was rejected
     linearizable reads     a read shows every change that any client knew of when the read began
     no node fails          no assertion fails, there is no other exception, and no node receives
                            what contradicts its own state (rule 10)
@@ -61,7 +61,7 @@ from raftnow.raft.sessions import Sessions
 from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 _REPEATS_MAX = 40  # times that a node may send the same frame in a second: twice per heartbeat
-_AGE_US = 302_000  # a node must refuse older frames: the longest election timeout, plus rounding
+_AGE_US = 302_000  # a node must reject older frames: the longest election timeout, plus rounding
 _CLIENT_AGE_US = 2_002_000  # the same for frames of a client
 _KNOWN_US = 600_000_000  # a node relies on what it knows of another node's clock for this long
 _FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
@@ -133,7 +133,7 @@ class Checks(SafetyChecks):
         self._apps = {0}  # apps that the cluster has decided on
         self._executions = {}  # index -> {command that the state machine applies: its answer}
         self._asked = {}  # command -> how often clients proposed it
-        self._refused = {}  # command -> the Proposal that was refused for certain
+        self._rejected = {}  # command -> the Proposal that was rejected for certain
         self._places = {}  # command -> index at which it is committed
 
     # The world calls these.
@@ -275,7 +275,7 @@ class Checks(SafetyChecks):
         if state != seen.state or self.answers:
             seen.state = state
             self._changed(node, raft, log, seen)
-        if node.driver.refused["contradiction"]:
+        if node.driver.drops["contradiction"]:
             what = "node %d has received a frame that contradicts its own state"
             self.broken("no node fails", what, node.id)
         fresh.clear()
@@ -424,11 +424,11 @@ class Checks(SafetyChecks):
         if place != index:
             what = "the command %s is applied at index %d and again at %d"
             self.broken("exactly once", what, command.hex(), place, index)
-        if command in self._refused:
-            self._was_refused(self._refused[command], index)
+        if command in self._rejected:
+            self._was_rejected(self._rejected[command], index)
 
-    def _was_refused(self, asked, index):
-        what = "node %d refused %s for certain (code %d), but it is applied at index %d"
+    def _was_rejected(self, asked, index):
+        what = "node %d rejected %s for certain (code %d), but it is applied at index %d"
         self.broken("exactly once", what, asked.node, asked.command.hex(), asked.code, index)
 
     def _applied(self, node, raft, seen):
@@ -466,13 +466,13 @@ class Checks(SafetyChecks):
         elif asked.code >= REJECTED and self._asked[asked.command] == 1:
             code = self._executions.get(asked.index, {}).get(asked.command)
             if code is not None:
-                # The state machine itself refused it: then its answer must be this code.
+                # The state machine itself rejected it: then its answer must be this code.
                 if code != asked.code:
-                    self._was_refused(asked, asked.index)
+                    self._was_rejected(asked, asked.index)
                 return
-            self._refused[asked.command] = asked
+            self._rejected[asked.command] = asked
             if asked.command in self._places:
-                self._was_refused(asked, self._places[asked.command])
+                self._was_rejected(asked, self._places[asked.command])
 
     def broken(self, name, what, *facts):
         raise self.world.violation(name, what % facts)

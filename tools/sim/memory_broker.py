@@ -46,7 +46,7 @@ class Router:
         broker = self.broker
         passed_ms = self._clock() - self._since_ms - broker.channel * _SCAN_MS
         self.channel = broker.channel if broker.has_router and passed_ms >= 0 else 0
-        if not self.channel or broker.refusal:
+        if not self.channel or broker.rejection:
             self._joined = 0
         elif passed_ms >= _JOIN_MS and not self._joined:
             self._joined = self.channel
@@ -60,7 +60,7 @@ class Router:
         return self.listens() and self._joined == self.channel
 
     def why_not(self):
-        return self.broker.refusal or _NOT_FOUND
+        return self.broker.rejection or _NOT_FOUND
 
     def settle(self):
         return self.channel
@@ -76,14 +76,14 @@ class Router:
 
 class Broker:
     """`kept`: {topic: text} that is retained; `reason`: why it lets nobody in, 0: it does;
-    `refusal`: why the router does not; `clock()`: ms."""
+    `rejection`: why the router does not; `clock()`: ms."""
 
     def __init__(self, clock):
         self.clock = clock
         self.disconnects = []  # the reason of each connection that it ended for a client's fault
         self.has_router = True
         self.channel = 1
-        self.refusal = 0
+        self.rejection = 0
         self.reason = 0
         self.kept = {}
         self.said = []  # (topic, text), in order

@@ -46,7 +46,7 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
         except (TypeError, ValueError) as error:
             raise CommandError(str(error))
         if told is False:
-            printed.append("refused")
+            printed.append("rejected")
         elif isinstance(told, list):
             printed += told
     return runner.events.take() + printed

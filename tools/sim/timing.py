@@ -15,7 +15,7 @@ Part = namedtuple("Part", "us what source")
 
 TABLE = {
     "reject": Part(
-        100, "a frame that is refused before its tag is checked", "0.9 us on the host, x 100"
+        100, "a frame that is rejected before its tag is checked", "0.9 us on the host, x 100"
     ),
     "decode": Part(1520, "a frame whose tag and fields are checked", "114,000 instructions"),
     "entry": Part(40, "each log entry of a frame, read or written", "3,000 instructions"),

@@ -41,5 +41,5 @@ class Workload:
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
     def sure_command(self, value):
-        """A command that is never refused, whatever the database holds."""
+        """A command that is never rejected, whatever the database holds."""
         return delete_command("nothing %d" % value)

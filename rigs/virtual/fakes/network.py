@@ -2,7 +2,7 @@
 
 Both interfaces share one station, with the MAC of the STA interface. With `wifi` in the board's
 settings ({"ssid", "key", "channel"}), there is a router to connect to. Sockets always work, as they
-are those of this computer. The router may move to another channel, or refuse
+are those of this computer. The router may move to another channel, or reject
 (VirtualBoards.move_router): then the board loses the connection.
 
 A board looks for its router on one channel after another, by default for ever. Meanwhile it hears
@@ -67,8 +67,8 @@ def _router():
     if router is None:
         return None
     _chip.router.seek(0)
-    channel, refusal = (_chip.router.read() or "%d 0" % router["channel"]).split()
-    return dict(router, channel=int(channel), refusal=int(refusal)) if int(channel) else None
+    channel, rejection = (_chip.router.read() or "%d 0" % router["channel"]).split()
+    return dict(router, channel=int(channel), rejection=int(rejection)) if int(channel) else None
 
 
 class WLAN:
@@ -171,7 +171,7 @@ class WLAN:
         """Do what the driver has done by itself since the last call."""
         router = _router()
         if self._status == STAT_GOT_IP:
-            if not router or router["refusal"] or router["channel"] != driver.channel:
+            if not router or router["rejection"] or router["channel"] != driver.channel:
                 self._fail(STAT_NO_AP_FOUND)
         if self._status != STAT_CONNECTING:
             return
@@ -179,11 +179,13 @@ class WLAN:
         channel = 1 + passed_ms // _SCAN_MS
         if router and router["ssid"] == self._wanted[0] and channel > router["channel"]:
             driver.tune(router["channel"])
-            refusal = router["refusal"] or router["key"] != self._wanted[1] and STAT_WRONG_PASSWORD
+            rejection = (
+                router["rejection"] or router["key"] != self._wanted[1] and STAT_WRONG_PASSWORD
+            )
             passed_ms -= router["channel"] * _SCAN_MS
-            if refusal and passed_ms >= _REFUSE_MS:
-                self._fail(refusal)
-            elif not refusal and passed_ms >= _JOIN_MS:
+            if rejection and passed_ms >= _REFUSE_MS:
+                self._fail(rejection)
+            elif not rejection and passed_ms >= _JOIN_MS:
                 self._status = STAT_GOT_IP
         elif channel > 13:
             self._fail(STAT_NO_AP_FOUND)

@@ -30,22 +30,22 @@ def state(raft):
     return (raft.role, raft.leader, raft.commit_index, raft.log.last_index, raft.log.last_term)
 
 
-def refuses(raft, message, now_ms):
+def rejects(raft, message, now_ms):
     """It is ignored: there is no answer, and no timer is reset."""
     before = state(raft) + (raft.election_at_ms, raft.leader_contact_ms, raft.outbox.waiting)
-    refused = raft.step(message, now_ms) is False
+    rejected = raft.step(message, now_ms) is False
     after = state(raft) + (raft.election_at_ms, raft.leader_contact_ms, raft.outbox.waiting)
-    return refused and after == before
+    return rejected and after == before
 
 
-def test_a_leader_refuses_another_one_of_its_term():
+def test_a_leader_rejects_another_one_of_its_term():
     table = written()
     leader = table[1]
-    assert refuses(leader, told(APPEND, 3, 1, prev_index=2, prev_term=1), table.now_ms)
-    assert refuses(leader, told(SNAPSHOT, 3, 1, last_index=9, last_term=1), table.now_ms)
+    assert rejects(leader, told(APPEND, 3, 1, prev_index=2, prev_term=1), table.now_ms)
+    assert rejects(leader, told(SNAPSHOT, 3, 1, last_index=9, last_term=1), table.now_ms)
 
 
-def test_a_leader_that_lacks_what_is_committed_is_refused():
+def test_a_leader_that_lacks_what_is_committed_is_rejected():
     table = written()
     raft, now_ms = table[2], table.now_ms
     other = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
@@ -57,22 +57,22 @@ def test_a_leader_that_lacks_what_is_committed_is_refused():
         (0, 0, [other[0], (0, COMMAND, b"")]),
     ):
         message = told(APPEND, 3, 1, prev_index=prev_index, prev_term=prev_term, entries=entries)
-        assert refuses(raft, message, now_ms), (prev_index, prev_term, entries)
-    assert refuses(raft, told(SNAPSHOT, 3, 1, last_index=2, last_term=0), now_ms)
-    assert refuses(raft, told(SNAPSHOT, 3, 1, last_index=9, last_term=0), now_ms)
+        assert rejects(raft, message, now_ms), (prev_index, prev_term, entries)
+    assert rejects(raft, told(SNAPSHOT, 3, 1, last_index=2, last_term=0), now_ms)
+    assert rejects(raft, told(SNAPSHOT, 3, 1, last_index=9, last_term=0), now_ms)
     assert raft.step(told(APPEND, 1, 1, prev_index=0, prev_term=0, entries=other), now_ms)
     assert table.entries(2) == table.entries(1)
 
 
-def test_what_can_be_no_log_is_refused():
+def test_what_can_be_no_log_is_rejected():
     table = written()
     raft, now_ms = table[2], table.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
     raft.step(told(APPEND, 3, 4, prev_index=2, prev_term=1), now_ms)
     for entries in (falling, falling[:1] + [(5, NOOP, b"")]):
         message = told(APPEND, 3, 4, prev_index=2, prev_term=1, entries=entries)
-        assert refuses(raft, message, now_ms)
-    assert refuses(raft, told(SNAPSHOT, 3, 4, last_index=9, last_term=5), now_ms)
+        assert rejects(raft, message, now_ms)
+    assert rejects(raft, told(SNAPSHOT, 3, 4, last_index=9, last_term=5), now_ms)
 
 
 def test_a_term_far_ahead_ends_no_elections():
@@ -80,7 +80,7 @@ def test_a_term_far_ahead_ends_no_elections():
     raft, now_ms = table[2], table.now_ms + 10_000  # no promise, no leader
     for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
         message = told(VOTE_REQUEST, 3, term, last_index=9, last_term=1, flags=0)
-        assert refuses(raft, message, now_ms) != is_believed and (raft.term == term) == is_believed
+        assert rejects(raft, message, now_ms) != is_believed and (raft.term == term) == is_believed
 
 
 def full(**settings):
