@@ -15,7 +15,7 @@ from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.node_state import ROLE_SIGNS, counted
 from raftnow.raft.message import NOBODY
 
-PUMP_S = 0.05
+POLL_S = 0.05
 SHOW_S = 0.2
 FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6)
@@ -66,14 +66,14 @@ class Terminal(App):
         yield from (self._state, self._nodes, self._event_log, self._line, Footer())
 
     def on_mount(self):
-        self.set_interval(PUMP_S, self._pump)
+        self.set_interval(POLL_S, self._poll)
         self.set_interval(SHOW_S, self._show)
         self._event_log.focus()
         if self._seconds:
             self.set_timer(self._seconds, self.exit)
 
-    def _pump(self):
-        self._events += self._watching.pump()
+    def _poll(self):
+        self._events += self._watching.poll()
         if not self._paused:
             self._write(self._events)
             self._events = []

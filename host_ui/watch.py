@@ -9,12 +9,12 @@ from typing import TextIO
 
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import printable, say
+from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.timeline import History, Live
 
-PUMP_S = 0.05
+POLL_S = 0.05
 
 
 def line(event: Event, since_ms: int) -> str:
@@ -57,7 +57,7 @@ class Watch:
         if self._recording:
             self._recording.close()
 
-    def pump(self) -> list[Event]:
+    def poll(self) -> list[Event]:
         """Receive frames. Returns the events since the last call, the oldest first."""
         self.live.follow(self.link, self.link.now_ms())
         model = self.live.model
@@ -103,6 +103,6 @@ def watch_lines(
     out = out or sys.stdout
     with quietly(), Watch(cluster, record) as watching:
         while not seconds or watching.link.now_ms() - watching.started_ms < seconds * 1000:
-            for event in watching.pump():
-                say(line(event, watching.started_ms), out)
-            time.sleep(PUMP_S)
+            for event in watching.poll():
+                echo(line(event, watching.started_ms), out)
+            time.sleep(POLL_S)

@@ -18,7 +18,7 @@ from pathlib import Path
 from aiohttp import WSMsgType, web
 
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.host_ui.watch import PUMP_S, Watch
+from raftnow.host_ui.watch import POLL_S, Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 
 FILES = Path(__file__).with_name("web_ui")
@@ -63,9 +63,9 @@ class Server:
     async def _listening(self, _app):
         async def listen():
             while True:
-                self._watch.pump()
+                self._watch.poll()
                 self._watch.link.client.finished()  # each page asks its own commands
-                await asyncio.sleep(PUMP_S / 2)
+                await asyncio.sleep(POLL_S / 2)
 
         task = asyncio.create_task(listen())
         yield

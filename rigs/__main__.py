@@ -8,7 +8,7 @@ from typing import Annotated, NoReturn
 import typer
 
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 from raftnow.tools.cli.common import fail, has_screen, progress
 
 group = typer.Typer(add_completion=False, no_args_is_help=True, pretty_exceptions_enable=False)
@@ -16,7 +16,7 @@ group = typer.Typer(add_completion=False, no_args_is_help=True, pretty_exception
 
 def report(result: dict) -> NoReturn:
     """Print `result` as one line of JSON, and exit with 0 if it is `ok`, else with 1."""
-    say(json.dumps(result))
+    echo(json.dumps(result))
     raise typer.Exit(0 if result["ok"] else 1)
 
 
@@ -81,7 +81,7 @@ def shrink(
     from rigs import shrink as shrinker
 
     try:
-        say(shrinker.shrink(seed, nodes, seconds, limit, progress))
+        echo(shrinker.shrink(seed, nodes, seconds, limit, progress))
     except shrinker.NotShrunk as error:
         fail(str(error))
 

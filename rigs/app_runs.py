@@ -110,7 +110,7 @@ class _Broker(Broker):
         super().let_in(stream)
         self._subscriptions = 0
 
-    def hear(self, stream, kind: int, body: bytes) -> None:
+    def handle_packet(self, stream, kind: int, body: bytes) -> None:
         if kind == _PINGREQ and self._world.outage == "no_ping_answers":
             stream.sent_ms = self.clock()
             return
@@ -118,7 +118,7 @@ class _Broker(Broker):
             self._subscriptions += 1
             # The first resync of a connection does not wait for the timer.
             self._world.note("broker_resync", self._subscriptions > 2)
-        super().hear(stream, kind, body)
+        super().handle_packet(stream, kind, body)
 
 
 class _Node(LiveNode):
@@ -141,9 +141,9 @@ class _Node(LiveNode):
         _after(self._gateway, "_say", self._on_report)
         _after(self._gateway, "_run", self._on_attempt)
 
-    def hear(self, frame: bytes, rssi: int) -> None:
+    def enqueue_frame(self, frame: bytes, rssi: int) -> None:
         if self._router.listens() and frame[1:2] != _LOST_TYPES.get(self.world.outage):
-            super().hear(frame, rssi)
+            super().enqueue_frame(frame, rssi)
 
     def run_app(self, driver) -> None:
         note = self.world.note
@@ -308,7 +308,7 @@ class FuzzedWorld(AppWorld):
             self.note("late_change", topic == _TOPIC + "result" and text.endswith(given_up))
         broker.said.clear()
         if broker.connection is not None and not broker.connection.is_stalled:
-            broker.say("homeassistant/status", "online")
+            broker.publish_to_client("homeassistant/status", "online")
         if not broker.unacknowledged():
             self._changes += 1
             broker.want(_TOPIC + "database/%s/set" % _BROKER_KEY, str(self._changes))

@@ -278,7 +278,7 @@ class PowerCutChecker:
         self.operations = 0
         self.cuts = 0
 
-    def hear(self, kind, number, data):
+    def observe(self, kind, number, data):
         """The next event. Raises DataLost."""
         if kind == _CHECKPOINT:
             self._counts = True
@@ -358,7 +358,7 @@ def check_run(make, seed):
     lost = None
     try:
         for event in events:
-            checker.hear(*event)
+            checker.observe(*event)
         checker.end()
     except DataLost as error:
         lost = str(error)

@@ -103,23 +103,27 @@ def nodes_line(options):
     return " ".join(words + ["%s=%s" % pair for pair in (*options.items(), *settings.items())])
 
 
-def shrink(seed, nodes=0, seconds: float = campaign.FAULTS_S, limit_s: float = LIMIT_S, say=None):
+def shrink(
+    seed, nodes=0, seconds: float = campaign.FAULTS_S, limit_s: float = LIMIT_S, on_progress=None
+):
     """The text of a short scenario that breaks the same property as the run of `seed`.
 
     `limit_s`: stop trying after this time. Raises NotShrunk if the run breaks no property, or does
     not break it as a scenario.
     """
-    say = say or (lambda text: None)
+    on_progress = on_progress or (lambda text: None)
     until_s = time.monotonic() + limit_s
     scenario = _told(seed, nodes, seconds)
-    say("%d actions: %s" % (len(scenario.actions), scenario.violation))
+    on_progress("%d actions: %s" % (len(scenario.actions), scenario.violation))
     if not scenario.breaks():
         raise NotShrunk("seed %d breaks a property, but not if it is played as a scenario" % seed)
     for tried in _smaller(scenario):
         if time.monotonic() > until_s:
             break
         if scenario.breaks(**tried, seeds=_SEEDS):
-            say("%d actions, at %.0f ms" % (len(scenario.actions), scenario.violation.at_ms))
+            on_progress(
+                "%d actions, at %.0f ms" % (len(scenario.actions), scenario.violation.at_ms)
+            )
     return scenario.text(seed)
 
 

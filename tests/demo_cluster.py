@@ -26,7 +26,7 @@ from raftnow.collector import protocol
 from raftnow.host_ui import watch
 from raftnow.host_ui.client import link, simulated
 from raftnow.raft.message import FORWARD
-from raftnow.tools.demo.demo import TURN_S, Demo
+from raftnow.tools.demo.demo import STEP_S, Demo
 from raftnow.tools.demo.world import LiveWorld, random_ranges
 from tests.waiting import wait_until
 
@@ -102,7 +102,7 @@ class DemoCluster(Demo):
         self.network = self._collector._udp = Network(self._udp, self.world)
         self.lock = threading.RLock()  # hold it to touch the world while the thread runs
         self._threaded = threaded
-        self._virtual_s = itertools.count(0, TURN_S)
+        self._virtual_s = itertools.count(0, STEP_S)
         self._patch = pytest.MonkeyPatch()
         for node, timeouts in enumerate(sorted(random_ranges(nodes, 1)), 1):
             self.nodes[node].random_range = timeouts
@@ -135,7 +135,7 @@ class DemoCluster(Demo):
         if self._threaded:
             wait_until(lambda: self.world.now_ms >= end_ms)
         while self.world.now_ms < end_ms:
-            self._turn(next(self._virtual_s))
+            self._step(next(self._virtual_s))
 
     def kill(self, node: int) -> None:
         with self.lock:
@@ -155,7 +155,7 @@ class DemoCluster(Demo):
     def subscribed(self) -> bool:
         return bool(self._collector._subscribers)
 
-    def _turn(self, now_s: float) -> None:
+    def _step(self, now_s: float) -> None:
         with self.lock:
-            super()._turn(now_s)
+            super()._step(now_s)
             self.network.deliver()

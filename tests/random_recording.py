@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.recording import Note
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.database import Database, set_command
@@ -31,7 +31,7 @@ NODES = 5
 
 
 class RandomRecording:
-    """`items(n)`: the next `n` items, each a `HeardFrame` or a `Note`.
+    """`items(n)`: the next `n` items, each a `ReceivedFrame` or a `Note`.
 
     Nodes elect and commit, reboot, fall silent; the radio loses and damages; among it come frames
     of any kind with anything in them, polls of our own, and notes.
@@ -64,7 +64,7 @@ class RandomRecording:
             return self._heard(rng.damaged(self._frames.some())[:FRAME_MAX])
         if how == 2:
             frame = self._frames.some(type=POLL, src=0xE0)
-            return HeardFrame.by(self._codecs[0], self.now_ms, frame, ours=True)
+            return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, ours=True)
         if how == 3:
             codec = self._codecs[NODES]
             codec.seq += 1
@@ -117,7 +117,7 @@ class RandomRecording:
 
     def _heard(self, frame):
         place = self.now_ms & 0xFFFF, -40, b"\2" * 6
-        return HeardFrame.by(self._codecs[0], self.now_ms, frame, *place)
+        return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, *place)
 
 
 def state(model):

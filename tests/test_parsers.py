@@ -349,7 +349,7 @@ def test_a_node_survives_every_signed_frame(heard):
     testbed = Testbed()
     testbed.boot(1)
     testbed.run(100)
-    testbed.hears(1, *heard)
+    testbed.deliver_to(1, *heard)
     testbed.boot(1)
 
 
@@ -375,7 +375,9 @@ def test_a_nodes_memory_does_not_grow_with_what_it_hears():
     testbed[1].store.append = lambda record, sequence: None  # flash is not the heap's business
 
     def turn():
-        testbed.hears(1, *[frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)], ms=5)
+        testbed.deliver_to(
+            1, *[frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)], ms=5
+        )
         testbed.frames.clear()
 
     assert growth(turn, 150) < 150 * 20
@@ -394,7 +396,7 @@ def test_a_clients_memory_does_not_grow_with_what_it_hears():
         client.datagram(datagram(*heard), now_ms)
         client.set(1, 0, 1, now_ms)
         client.tick(now_ms)
-        client.outgoing(), client.heard(), client.finished()
+        client.outgoing(), client.received(), client.finished()
 
     assert growth(turn, 150) < 150 * 20
 
@@ -406,7 +408,7 @@ def test_a_client_survives_every_datagram(heard):
     for at, data in enumerate(heard):
         client.datagram(data, 100 * at)
         client.tick(100 * at)
-    assert len(client.heard()) >= client.frames
+    assert len(client.received()) >= client.frames
 
 
 def test_a_wrong_configuration_does_not_stop_a_client():

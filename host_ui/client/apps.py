@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 AIRTIME_SHARE = 0.1
 ASK_EVERY = 4  # pieces, before one node is asked how much it has
-TURN_MS = 500  # how long to wait while another client sends an app
+STEP_MS = 500  # how long to wait while another client sends an app
 ROUNDS_MAX = 200  # how often missing pieces are sent again: a bad radio needs far fewer
 TRIES = 3  # to get an answer from a majority: the radio may be busy for a while
 
@@ -160,7 +160,7 @@ class Push:
         self._missing = sorted(offset for offset in wanted if offset < len(self._image))
         self._rounds += 1
         if not has_turn:
-            self._due_ms = now_ms + TURN_MS
+            self._due_ms = now_ms + STEP_MS
         return not self._missing
 
     def _try_again(self):

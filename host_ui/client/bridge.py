@@ -25,9 +25,9 @@ class BridgeError(RuntimeError):
     """The text says what to do."""
 
 
-def run(port, host, udp_port, say, until=lambda: False):
+def run(port, host, udp_port, on_progress, until=lambda: False):
     """Forward datagrams between the serial `port` and UDP `host`:`udp_port` until `until()` is
-    true. `say(text)` gets the text that the board prints. Raises BridgeError."""
+    true. `on_progress(text)` gets the text that the board prints. Raises BridgeError."""
     with contextlib.ExitStack() as stack:
         try:
             line = stack.enter_context(serial.Serial(port, BAUD, timeout=0, write_timeout=1))
@@ -53,7 +53,7 @@ def run(port, host, udp_port, say, until=lambda: False):
             except OSError:  # the USB port of some chips disappears while they restart
                 if line.is_open:
                     line.close()
-                    say("%s is gone: plug the collector in again" % port)
+                    on_progress("%s is gone: plug the collector in again" % port)
                 time.sleep(_REOPEN_S)
                 with contextlib.suppress(OSError):
                     line.open()
@@ -67,7 +67,7 @@ def run(port, host, udp_port, say, until=lambda: False):
                     with contextlib.suppress(OSError):
                         udp.sendto(last, place)
                 elif piece.strip():
-                    say(piece.decode(errors="replace").strip())
+                    on_progress(piece.decode(errors="replace").strip())
             if not last and asked_s and time.monotonic() - asked_s > _SILENT_S:
                 text = 'nothing but text comes from %s: is it a collector with link = "serial"?'
                 raise BridgeError(text % port)

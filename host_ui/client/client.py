@@ -26,7 +26,7 @@ from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.database import CHANGES, Place, Value, command_text
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
-from raftnow.host_ui.client.reads import HEARD_LATELY_MS, Reads
+from raftnow.host_ui.client.reads import REACHABLE_MS, Reads
 from raftnow.host_ui.client.requests import Command, Reading, check_node
 from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.auth import SecretRing, cluster_hash
@@ -56,7 +56,7 @@ _SECRET_NUMBERS = 16  # In a frame, the low 4 bits of the first byte (raft.wire)
 
 
 @dataclass(slots=True)
-class HeardFrame:
+class ReceivedFrame:
     """One frame that the collector heard, or that we gave it to send (`ours`).
 
     `frame` is decrypted if it is authentic. `message` is None if the frame was dropped: `reason` is
@@ -116,7 +116,7 @@ class Client:
         self.other_versions = {}  # node: its protocol version, if it is not ours
         self.leader = None  # (term, node) of the newest AppendEntries
         self._leads = None  # (sender, epoch, term) of the last AppendEntries
-        self._led_ms = -HEARD_LATELY_MS  # when a leader was last heard, or a node that follows one
+        self._led_ms = -REACHABLE_MS  # when a leader was last heard, or a node that follows one
         self._handshake = Handshake(self.codec, self._send, self._introduced)
         self._buf = bytearray(FRAME_MAX)
         self._outgoing = []
@@ -139,7 +139,7 @@ class Client:
 
     @property
     def nodes(self):
-        """{id: host_ui.client.reads.HeardNode} of the nodes that were heard."""
+        """{id: host_ui.client.reads.KnownNode} of the nodes that were heard."""
         return self._reads.nodes
 
     @property
@@ -152,7 +152,7 @@ class Client:
         taken, self._outgoing = self._outgoing, []
         return taken
 
-    def heard(self) -> list[HeardFrame]:
+    def received(self) -> list[ReceivedFrame]:
         """Take the frames heard since the last call, the oldest first."""
         taken, self._heard = self._heard, []
         return taken
@@ -171,14 +171,14 @@ class Client:
         self._handshake.tick(now_ms)
         self._commands.tick(now_ms)
         self._reads.tick(now_ms, COMMAND_TIMEOUT_MS)
-        heard_ms = self.subscription.heard_ms
-        if heard_ms is not None and now_ms - heard_ms <= COLLECTOR_SILENT_MS:
+        last_seen_ms = self.subscription.last_seen_ms
+        if last_seen_ms is not None and now_ms - last_seen_ms <= COLLECTOR_SILENT_MS:
             self._reads.poll(now_ms)
 
     def datagram(self, data: bytes, now_ms: int) -> None:
         """Take any datagram."""
         for record in self.subscription.take(data, now_ms):
-            self._hear(record, now_ms)
+            self._receive(record, now_ms)
 
     def ask(
         self, what: str, node: int | None, place: Place, values: Sequence[Value], now_ms: int
@@ -266,14 +266,16 @@ class Client:
         """Choose the node for a `command` that may go to any: the leader, or if that does not
         answer, the node that was heard last. None: there is no leader."""
         if command.node is None:
-            if now_ms - self._led_ms >= HEARD_LATELY_MS:
+            if now_ms - self._led_ms >= REACHABLE_MS:
                 return None
             leader = self.leader and self.leader[1]
-            if leader and now_ms - self.nodes[leader].heard_ms < HEARD_LATELY_MS:
+            if leader and now_ms - self.nodes[leader].last_seen_ms < REACHABLE_MS:
                 return leader
             if now_ms - command.started_ms < LEADER_SPEAKS_MS:
                 return None
-        heard = {node: seen.heard_ms for node, seen in self.nodes.items() if node != command.node}
+        heard = {
+            node: seen.last_seen_ms for node, seen in self.nodes.items() if node != command.node
+        }
         return max(heard, key=lambda node: heard[node], default=command.node)
 
     def _draw_id(self, taken):
@@ -296,19 +298,19 @@ class Client:
         frame = bytes(self._buf[:length])
         self._outgoing.append(self.subscription.send(frame))
         clear = in_clear(self.codec.secrets, frame)
-        self._heard.append(HeardFrame(now_ms, clear, message, ours=True))
+        self._heard.append(ReceivedFrame(now_ms, clear, message, ours=True))
         return length
 
     def _introduced(self, node, epoch, now_ms):
         self._commands.introduced(node, epoch, now_ms)
         self._reads.again(node, now_ms)
 
-    def _hear(self, record, now_ms):
+    def _receive(self, record, now_ms):
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         if not any(mac):
             rssi = mac = None  # a frame of another client, which the collector itself has sent
-        heard = HeardFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
+        heard = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
         message, reason = heard.message, heard.reason
         self._heard.append(heard)
         if message is None:
@@ -332,7 +334,7 @@ class Client:
         if message.src >= FIRST_CLIENT_ID:
             return
         self.other_versions.pop(message.src, None)
-        seen = self._reads.heard(message, now_ms)
+        seen = self._reads.on_frame(message, now_ms)
         if sender == self._leads:
             # Only the leader of a term sends AppendEntries (§5.2), also if that frame was rejected.
             self._led_ms = now_ms

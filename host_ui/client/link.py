@@ -3,7 +3,7 @@
     with Link("127.0.0.1", 5310, "demo", secret) as link:
         print(link.set(None, 3, 42, 5).text)
 
-The viewer uses the same class, and calls `pump()` regularly.
+The viewer uses the same class, and calls `poll()` regularly.
 """
 
 import contextlib
@@ -25,13 +25,13 @@ from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
 from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.host_ui.client.database import CHANGES
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.reads import HEARD_LATELY_MS
+from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
 from raftnow.host_ui.client.simulated import Clock
 from raftnow.raft.message import LINEARIZABLE, REMOVED
 
 RECEIVE_MAX = 65535
-DATAGRAMS_A_PUMP = 2000  # so that a flood of frames does not block the caller
+DATAGRAMS_PER_POLL = 2000  # so that a flood of frames does not block the caller
 TICK_S = 0.02
 AGAIN_S = 0.2
 MEMBERS_S = 5
@@ -88,24 +88,24 @@ class Link:
     """Connects to `cluster` (its title) through the collector at `host`:`port`.
 
     `host` "": look for the collector in the networks of this computer. `secret`: the cluster's, of
-    16 to 64 bytes. `on_heard(frame)` gets each HeardFrame. `file`: the cluster file, to read a
+    16 to 64 bytes. `on_frame(frame)` gets each ReceivedFrame. `file`: the cluster file, to read a
     changed secret from. `udp`: replaces the socket, if the collector is in this process.
 
     Raises LinkError if the host has no address, ValueError if the secret has a wrong length.
     """
 
-    def __init__(self, host, port, cluster, secret, on_heard=None, file=None, udp=None):
+    def __init__(self, host, port, cluster, secret, on_frame=None, file=None, udp=None):
         self.cluster = cluster
         self.host = host
         self.port = port
         self.client = Client(cluster, secret, os.urandom)
         self.rejected = False  # True: no program listens at the port (ICMP)
-        self._on_heard = on_heard
+        self._on_frame = on_frame
         self._file = file
         self._file_read_ms = 0
         self._clock = Clock(clock_ms)
-        # The last call of `pump`; the first one without a gap; when the collector first answered.
-        self._pumped_ms = self._listens_ms = self._served_ms = self.now_ms()
+        # The last call of `poll`; the first one without a gap; when the collector first answered.
+        self._polled_ms = self._listens_ms = self._served_ms = self.now_ms()
         self._address = None  # of the collector that was found
         self._finds = not host
         self._find_at_ms = 0
@@ -130,10 +130,10 @@ class Link:
         return udp
 
     @classmethod
-    def to(cls, cluster, on_heard=None):
+    def to(cls, cluster, on_frame=None):
         """The Link to `cluster`, a host_ui.client.cluster.Cluster."""
         at = cluster.host, cluster.port
-        return cls(*at, cluster.title, cluster.secret, on_heard, cluster.path)
+        return cls(*at, cluster.title, cluster.secret, on_frame, cluster.path)
 
     def __enter__(self):
         return self
@@ -152,12 +152,12 @@ class Link:
     def fileno(self):
         return self._socket.fileno()
 
-    def pump(self):
+    def poll(self):
         """Receive, do what is due, and send; never blocks. Returns the frames that were heard."""
         began_ms = self.now_ms()
-        if began_ms - self._pumped_ms > AWAY_MS:
+        if began_ms - self._polled_ms > AWAY_MS:
             self._listens_ms = began_ms
-        for _ in range(DATAGRAMS_A_PUMP):
+        for _ in range(DATAGRAMS_PER_POLL):
             try:
                 data, address = self._socket.recvfrom(RECEIVE_MAX)
             except BlockingIOError:
@@ -172,21 +172,21 @@ class Link:
                 self._address = address
                 self.host = address[0]
             self.client.datagram(data, self.now_ms())
-        self._clock.hear(self.client.subscription.state)
+        self._clock.synchronize(self.client.subscription.state)
         if self._finds:
             self._find()
         if self._file is not None and self.client.subscription.denied:
             self._reload_secret(self._file)
         self.client.tick(self.now_ms())
         self.flush()
-        if self.client.subscription.heard_ms is None:
+        if self.client.subscription.last_seen_ms is None:
             self._served_ms = began_ms
-        heard = self.client.heard()
-        _date_back(heard, self._pumped_ms)
-        self._pumped_ms = self.now_ms()
-        if self._on_heard is not None:
+        heard = self.client.received()
+        _date_back(heard, self._polled_ms)
+        self._polled_ms = self.now_ms()
+        if self._on_frame is not None:
             for one in heard:
-                self._on_heard(one)
+                self._on_frame(one)
         return heard
 
     def _reload_secret(self, file):
@@ -232,7 +232,7 @@ class Link:
 
     def silence(self):
         """Why the collector does not answer, as a sentence; None: it does, or had no time yet."""
-        since_ms = self.now_ms() - max(self._listens_ms, self.client.subscription.heard_ms or 0)
+        since_ms = self.now_ms() - max(self._listens_ms, self.client.subscription.last_seen_ms or 0)
         if since_ms < COLLECTOR_SILENT_MS:
             return None
         if self.client.subscription.denied:
@@ -249,13 +249,13 @@ class Link:
         return text % (where, since_ms // 1000)
 
     def run(self, until, timeout_s):
-        """Call `pump` until `until()` is true; return False if that takes longer than `timeout_s`.
+        """Call `poll` until `until()` is true; return False if that takes longer than `timeout_s`.
 
         Raises LinkError if nothing is heard from the collector for 5 s.
         """
         end = self._passed_s() + timeout_s
         while True:
-            self.pump()
+            self.poll()
             if until():
                 return True
             left_s = end - self._passed_s()
@@ -276,8 +276,8 @@ class Link:
         if self.client.leader is None:
             return None
         node = self.client.leader[1]
-        ago_ms = self.now_ms() - self.client.nodes[node].heard_ms
-        return node if ago_ms < HEARD_LATELY_MS else None
+        ago_ms = self.now_ms() - self.client.nodes[node].last_seen_ms
+        return node if ago_ms < REACHABLE_MS else None
 
     def wait_leader(self, timeout_s: float, other_than: int | None = None) -> int:
         """Wait for a leader (other than node `other_than`) and return its node id.

@@ -10,7 +10,7 @@ def printable(text: str) -> str:
     return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
 
 
-def say(text: str, file: TextIO | None = None) -> None:
+def echo(text: str, file: TextIO | None = None) -> None:
     """Print `text`, which may have several lines, to standard output, or unbuffered to `file`."""
     lines = map(printable, text.split("\n"))
     print("\n".join(lines), file=file or sys.stdout, flush=file is not None)

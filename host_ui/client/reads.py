@@ -34,7 +34,7 @@ PIECE_MS = 150  # a node that was asked for the next piece of its database has a
 EVERY_MS = 2000  # each node is polled this often: acks do not contain role, vote and uptime
 AGAIN_MS = 300  # before a node with news is polled again
 AIRTIME_SHARE = 0.02
-HEARD_LATELY_MS = 1000
+REACHABLE_MS = 1000
 TURNS = (APP_STATUS, MEMBERS, WEAR)  # what to ask for, in turn, if the database is known
 
 # How to decode what is not the database.
@@ -50,11 +50,11 @@ _READ = {
 
 
 @dataclass(slots=True)
-class HeardNode:
+class KnownNode:
     """What is known of a node since it last started."""
 
     boot: tuple[int, int]  # incarnation, epoch
-    heard_ms: int = 0
+    last_seen_ms: int = 0
     stated: tuple | None = None  # (applied index, digest or None) that the node stated last
     known: tuple | None = None  # (applied index, digest) of `database`
     database: tuple | None = None  # (applied index, {place: value})
@@ -68,7 +68,7 @@ class HeardNode:
         same, but another node with that database was polled already (`known`). 3: it is its turn.
         None: not now."""
         waited_ms = now_ms - self.polled_ms
-        if now_ms - self.heard_ms < HEARD_LATELY_MS:
+        if now_ms - self.last_seen_ms < REACHABLE_MS:
             is_begun = self.poll is not None and not self.poll.finished and self.poll.pieces.moment
             if is_begun and waited_ms >= PIECE_MS:
                 return 0
@@ -90,19 +90,19 @@ class Reads:
     number for a request."""
 
     def __init__(self, send: Callable[[Message, int], int], new_request: Callable[[], int]):
-        self.nodes: dict[int, HeardNode] = {}
+        self.nodes: dict[int, KnownNode] = {}
         self._send = send
         self._new_request = new_request
         self._pending: dict[int, Reading] = {}
         self._poll_at_ms = 0
 
-    def heard(self, message: Message, now_ms: int) -> HeardNode:
-        """The HeardNode of the sender: a new one if the node has restarted."""
+    def on_frame(self, message: Message, now_ms: int) -> KnownNode:
+        """The KnownNode of the sender: a new one if the node has restarted."""
         boot = (message.incarnation, message.epoch)
         seen = self.nodes.get(message.src)
         if seen is None or boot > seen.boot:
-            seen = self.nodes[message.src] = HeardNode(boot)
-        seen.heard_ms = now_ms
+            seen = self.nodes[message.src] = KnownNode(boot)
+        seen.last_seen_ms = now_ms
         return seen
 
     def start(self, node: int, now_ms: int, level: int, part: int, is_poll=False) -> Reading:

@@ -77,9 +77,9 @@ class SimulationControl:
         """Switch node `node` on."""
         self._touch("start", node)
 
-    def turn(self, node: int, pin: int, value: float) -> None:
+    def set_input(self, node: int, pin: int, value: float) -> None:
         """Set the part at `pin` of a node: a button to 1 (pressed) or 0, a slider to 0 to 1."""
-        self._touch("turn", node, pin, value)
+        self._touch("set_input", node, pin, value)
 
     def part(self, groups: Sequence[Sequence[int]]) -> None:
         """Each node hears only the nodes of its own group; the collector hears all."""
@@ -113,7 +113,7 @@ class Clock:
         self._ahead_ms = 0  # of this clock, compared to the nodes' time
         self._last_ms = 0
 
-    def hear(self, state: State | None) -> None:
+    def synchronize(self, state: State | None) -> None:
         """Take the newest state; None: there is none."""
         if state is None or state is self._state:
             return

@@ -14,7 +14,7 @@ class Subscription:
 
     def __init__(self, secret: bytes, name: bytes):
         self.name = name
-        self.heard_ms = None  # when the collector last answered; None: never
+        self.last_seen_ms = None  # when the collector last answered; None: never
         self.channel = None
         self.lost = 0  # datagrams of the collector that did not arrive
         self.rejected = 0  # how many of our frames it did not send
@@ -37,7 +37,7 @@ class Subscription:
         """The datagrams to send now, so that the subscription does not end."""
         if now_ms < self._due_ms:
             return []
-        self._due_ms = now_ms + (FIRST_EVERY_MS if self.heard_ms is None else EVERY_MS)
+        self._due_ms = now_ms + (FIRST_EVERY_MS if self.last_seen_ms is None else EVERY_MS)
         return [self.subscribe()]
 
     def take(self, datagram: bytes, now_ms: int) -> list[tuple[int, int, bytes, bytes]]:
@@ -57,7 +57,7 @@ class Subscription:
                 if ticks_ms < self._ticks_ms:
                     self._sequence = None  # it restarted, and counts from 0 again
                 self._ticks_ms = ticks_ms
-                self.heard_ms = now_ms
+                self.last_seen_ms = now_ms
                 self.denied = None
         elif kind == protocol.REJECTED:
             reason = protocol.read_rejected(datagram)
@@ -71,8 +71,8 @@ class Subscription:
             )
         elif kind == protocol.PROVE and self.challenged(datagram):
             self._due_ms = now_ms
-            if self.heard_ms is not None:
-                self.heard_ms = now_ms  # it forgot us while this host slept
+            if self.last_seen_ms is not None:
+                self.last_seen_ms = now_ms  # it forgot us while this host slept
         return []
 
     def _count_gap(self, sequence):

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from raftnow.firmware.admin_names import ADMIN_TEXTS, ALL_RESULT_TEXTS, PART_TEXTS
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.database import entry_text
 from raftnow.host_ui.model.filter import Filter
 from raftnow.host_ui.model.recording import Note
@@ -48,7 +48,7 @@ def member_name(member: int) -> str:
     return "nobody" if member == NOBODY else str(member)
 
 
-def fields(heard: HeardFrame) -> dict[str, object]:
+def fields(heard: ReceivedFrame) -> dict[str, object]:
     """{one of NAMES: value} of a frame, and of how it was heard."""
     found: dict[str, object] = {
         "way": "sent" if heard.ours else "heard",
@@ -73,7 +73,7 @@ def fields(heard: HeardFrame) -> dict[str, object]:
     return found
 
 
-def line(heard: HeardFrame) -> str:
+def line(heard: ReceivedFrame) -> str:
     """A frame in one line: sender, receiver, type, and the most important fields."""
     if heard.message is None:
         return "dropped: %s (%d bytes)" % (heard.reason, len(heard.frame))
@@ -133,7 +133,7 @@ def _details(message):
     return ""
 
 
-def explained(heard: HeardFrame) -> Iterator[tuple[str, str, str]]:
+def explained(heard: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
     """(name, value in words, what it means) of each field."""
     message = heard.message
     if message is None:
@@ -169,7 +169,7 @@ class Search:
     """Finds the newest `most` frames in `history` that match `filter`, up to a moment."""
 
     def __init__(self, history: History, filter: Filter, most: int = 500):
-        self.found = []  # (number, HeardFrame), the newest first
+        self.found = []  # (number, ReceivedFrame), the newest first
         self._history = history
         self._filter = filter
         self._most = most

@@ -17,7 +17,7 @@ class NodeState:
     """One node. None in a field: not known."""
 
     node_id: int
-    heard_ms: int
+    last_seen_ms: int
     silent: bool = False
     role: int | None = None
     votes: bool = True  # False: it is a learner, which has no vote

@@ -5,7 +5,7 @@ plus a time in the recording is Unix time:
 
     {"raftnow": "recording 2", "cluster": 34463, "wall_ms": 1700000000000}
 
-Each other line is a frame, with the fields of a `HeardFrame`, or a note of this host:
+Each other line is a frame, with the fields of a `ReceivedFrame`, or a note of this host:
 
     {"at_ms": 5000, "frame": "2001...", "rssi": -61, "mac": "020000000007"}
     {"at_ms": 5010, "frame": "2001...", "ours": true}
@@ -22,7 +22,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private
 from raftnow.raft.auth import SecretRing
@@ -51,8 +51,8 @@ class Note:
     text: str
 
 
-Item = HeardFrame | Note
-# The fields that a recording contains of a HeardFrame and of a Note.
+Item = ReceivedFrame | Note
+# The fields that a recording contains of a ReceivedFrame and of a Note.
 _HEARD = {"at_ms": int, "frame": bytes, "reason": str, "rssi": int, "mac": bytes, "ours": bool}
 _HEARD["database"] = bytes
 _NOTE = {"at_ms": int, "node": int, "text": str}
@@ -64,7 +64,7 @@ def header(cluster: int, wall_ms: int) -> bytes:
 
 
 def pack(item: Item) -> bytes:
-    """The line of a `HeardFrame` or a `Note`."""
+    """The line of a `ReceivedFrame` or a `Note`."""
     values = {}
     for name in _NOTE if isinstance(item, Note) else _HEARD:
         value = getattr(item, name)
@@ -96,12 +96,12 @@ class Unpacker:
             if types is _NOTE:
                 item = Note(**{"node": None} | values)
             else:
-                item = HeardFrame(message=None, **values)
+                item = ReceivedFrame(message=None, **values)
         except (AttributeError, KeyError, TypeError, RecursionError) as error:
             raise ValueError("not a line of a recording") from error
         if not 0 <= item.at_ms < MS_MAX:
             raise ValueError("no time")
-        if isinstance(item, HeardFrame) and item.reason is None:
+        if isinstance(item, ReceivedFrame) and item.reason is None:
             message = Message()
             item.reason = self._codec.decode(item.frame, len(item.frame), message)
             item.message = None if item.reason else message

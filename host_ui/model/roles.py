@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.events import SILENT
 from raftnow.host_ui.model.model import SILENT_MS, Model
 from raftnow.host_ui.model.recording import Item
@@ -26,7 +26,7 @@ class Roles:
             if event.kind == SILENT:  # the silence was noticed then, and began earlier
                 self._note(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
         self._event_count = model.event_count
-        message = item.message if isinstance(item, HeardFrame) else None
+        message = item.message if isinstance(item, ReceivedFrame) else None
         node = message and model.nodes.get(message.src)
         if node and not node.silent:  # a frame that was recorded before does not count
             self._note(node.node_id, item.at_ms, node.role, node.term)

@@ -127,9 +127,9 @@ class SceneBuilder:
     def is_gone(self, node: NodeState) -> bool:
         """True if `node` is silent, or known to have no power."""
         off_ms = self._off.get(node.node_id)
-        if node.silent or off_ms is not None and node.heard_ms - off_ms < REPLACED_MS:
+        if node.silent or off_ms is not None and node.last_seen_ms - off_ms < REPLACED_MS:
             return True
-        return node.role is None and self._now_ms - node.heard_ms > REPLACED_MS
+        return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
     def _seen(self, model, node_id, parts):
         node = model.nodes[node_id]

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.model import Model
@@ -139,7 +139,7 @@ class Live(History):
 
     def follow(self, link: Link, now_ms: int) -> None:
         """Take what `link` has heard since the last call. Add a note if no node is heard."""
-        self.take(link.pump())
+        self.take(link.poll())
         self.tick(now_ms)
         diagnosis = link.diagnosis()
         if self._is_deaf != bool(diagnosis):
@@ -147,7 +147,7 @@ class Live(History):
             self.note(now_ms, None, diagnosis or self._back)
             self._back = "the collector is heard again" if link.silence() else "nodes are heard"
 
-    def take(self, frames: Iterable[HeardFrame]) -> None:
+    def take(self, frames: Iterable[ReceivedFrame]) -> None:
         """Take frames."""
         for heard in frames:
             self._take(heard)

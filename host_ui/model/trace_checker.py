@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from raftnow.firmware.admin import DATABASE
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.database import entry_text
 from raftnow.host_ui.model.alarms import (
     APPEND_ONLY,
@@ -86,7 +86,7 @@ class TraceChecker:
     broken: dict[str, str] = field(default_factory=dict)  # invariant: the text of its last alarm
     alarm_count: int = 0  # also of alarms that are forgotten
 
-    def take(self, heard: HeardFrame) -> Sequence[Alarm]:
+    def take(self, heard: ReceivedFrame) -> Sequence[Alarm]:
         """Take one frame; return the alarms that it raises, each contradiction once."""
         message = heard.message
         if message is None or message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):

@@ -13,12 +13,12 @@ RUNS_MS = 1000  # after this time, the nodes run the new app
 
 class AppDrop:
     """`load(path, is_source)` returns (name, image, number) of an app, or raises ValueError.
-    Simulated nodes get the source. `say(text)` shows the progress. Call `tick` regularly."""
+    Simulated nodes get the source. `show_text(text)` shows the progress. Call `tick` regularly."""
 
-    def __init__(self, link: Link, load: Callable, say: Callable[[str], None]):
+    def __init__(self, link: Link, load: Callable, show_text: Callable[[str], None]):
         self._link = link
         self._load = load
-        self._say = say
+        self._show_text = show_text
         self._push = None
         self._name = ""
         self._number = 0
@@ -31,7 +31,7 @@ class AppDrop:
         )
         nodes = [node.node_id for node in model.nodes.values() if not node.silent]
         self._push = Push(self._link.client, self._number, image, nodes)
-        self._say(f"sending {self._name} to {len(nodes)} nodes")
+        self._show_text(f"sending {self._name} to {len(nodes)} nodes")
 
     def tick(self, now_ms: int) -> None:
         """Do what is due."""
@@ -45,7 +45,7 @@ class AppDrop:
             return
         push, self._push = self._push, None
         if push.problem:
-            self._say(f"nothing has changed: {push.problem}")
+            self._show_text(f"nothing has changed: {push.problem}")
         else:
             self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
             self._look_ms = now_ms + RUNS_MS

@@ -28,7 +28,7 @@ class Banner(QFrame):
             layout.addWidget(button)
         self.hide()
 
-    def say(self, text: str, lines: int = 1) -> None:
+    def show_text(self, text: str, lines: int = 1) -> None:
         """Show `text`, in HTML; "" hides the strip. It is at least so many `lines` high, so that
         the topology view below does not move when the text changes."""
         self.label.setMinimumHeight(lines * self.fontMetrics().lineSpacing())

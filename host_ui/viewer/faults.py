@@ -59,7 +59,7 @@ class Faults(Banner):
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
         if not texts and self._window.topology.groups:
             texts = ["Some nodes do not hear each other."]
-        self.say(escape(" · ".join(texts)))
+        self.show_text(escape(" · ".join(texts)))
 
     def entitle(self, actions: dict[str, QAction]) -> None:
         """Update the texts of the menu Node for the chosen node."""

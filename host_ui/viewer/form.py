@@ -125,7 +125,7 @@ class Form(QWidget):
             fields = {"node": self.node, "place": self.place, "expected": self.expected}
             named = [f for name, f in fields.items() if text.removeprefix("a ").startswith(name)]
             self._mark(named[0] if named else self.value)
-            self._say("✕  " + text, "bad")
+            self._show_text("✕  " + text, "bad")
         self.refresh()
 
     def _submit(self) -> None:
@@ -173,7 +173,7 @@ class Form(QWidget):
         if command.state != requests.REFUSED:
             reached = steps(command, self._model)
             text += "\n" + "   ".join(f"{'●' if done else '○'} {step}" for step, done in reached)
-        self._say(text, COLOURS.get(command.state, "text"))
+        self._show_text(text, COLOURS.get(command.state, "text"))
 
     def _mark(self, wrong: QLineEdit | None) -> None:
         for field in (self.node, self.place, self.expected, self.value):
@@ -185,7 +185,7 @@ class Form(QWidget):
             wrong.setFocus()
             wrong.selectAll()
 
-    def _say(self, text: str, colour: str) -> None:
+    def _show_text(self, text: str, colour: str) -> None:
         shown = text, getattr(look, colour)
         if shown != self._shown:
             self._shown = shown

@@ -38,7 +38,7 @@ class InvariantBanner(Banner):
         new = min(checker.alarm_count - self._seen, len(checker.alarms))
         # The first alarm is usually the cause of the others.
         self._alarm = checker.alarms[-new] if new > 0 else None
-        self.say(self._text(self._alarm) if self._alarm else "")
+        self.show_text(self._text(self._alarm) if self._alarm else "")
 
     def _text(self, alarm: Alarm) -> str:
         wall_ms = self._player.history.wall_ms

@@ -42,6 +42,6 @@ class LessonBanner(Banner):
         place = f" &nbsp;({lesson.number} of {len(LESSONS)})" if lesson.number else ""
         answer, rest = (escape(text, quote=False) for text in lesson.text)
         answer = f"<b>{answer}</b>" if answer else ""
-        self.say(f"<b>{escape(lesson.title, quote=False)}</b>{place}<br>{answer}{rest}", 3)
+        self.show_text(f"<b>{escape(lesson.title, quote=False)}</b>{place}<br>{answer}{rest}", 3)
         if lesson.hold():
             yes.setFocus()  # to answer by keyboard

@@ -99,7 +99,7 @@ class Tour:
         return is_new and self.now_ms - self._elected_ms() > SETTLES_MS
 
     def _speaks(self, old):
-        return self.model.nodes[old].heard_ms > self._elected_ms()
+        return self.model.nodes[old].last_seen_ms > self._elected_ms()
 
     def _has_all(self, node):
         return (node.applied_index or 0) >= (self.model.commit_index or 0)

@@ -23,7 +23,7 @@ class TourBanner(Banner):
 
     def stop(self) -> None:
         self.tour = None
-        self.say("")
+        self.show_text("")
 
     def refresh(self, now_ms: float) -> None:
         """Show the text and the buttons of this moment."""
@@ -38,7 +38,7 @@ class TourBanner(Banner):
         self.end.setVisible(not is_last)
         self.next.setText("Done" if is_last else "Next" if tour.moral else "Skip")
         text = tour.moral or tour.step.text
-        self.say(f"<b>{tour.title}</b> &nbsp;({tour.number} of {len(STEPS)})<br>{text}", 3)
+        self.show_text(f"<b>{tour.title}</b> &nbsp;({tour.number} of {len(STEPS)})<br>{text}", 3)
 
     def _do(self) -> None:
         assert self.tour is not None  # else the banner is hidden

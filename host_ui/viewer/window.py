@@ -126,7 +126,7 @@ class Window(QMainWindow):
         self._simulated = simulated or link and SimulationControl(link)
         self._status = None if link is None else Status(link, self._simulated)
         self._perform = perform
-        self._drop = None if link is None or load is None else AppDrop(link, load, self._say)
+        self._drop = None if link is None or load is None else AppDrop(link, load, self._show_text)
         self.setAcceptDrops(self._drop is not None)
         self._is_read = replay is None  # True: the recording is read to its end
         self._opened_ms = self.now_ms()
@@ -318,7 +318,7 @@ class Window(QMainWindow):
         self.topology.mark_picked.connect(self._to_frame)
         if self.link is not None:
             self.topology.touched.connect(
-                lambda *how: self._simulated and self._simulated.turn(*how)
+                lambda *how: self._simulated and self._simulated.set_input(*how)
             )
         self.nodes.chosen.connect(lambda _, column: self.select(self.model.node_ids()[column]))
         self.database.chosen.connect(self._to_cell)
@@ -399,7 +399,7 @@ class Window(QMainWindow):
         self.news.setText(theme.plain(self._line(event) if event else "Nothing has happened yet."))
         self.news.setToolTip(self.news.text())
         if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
-            self.error_banner.say(escape(self._status.diagnosis()))
+            self.error_banner.show_text(escape(self._status.diagnosis()))
         if self.form is not None:
             self.form.setEnabled(player.live)
             self.form.refresh()
@@ -517,7 +517,7 @@ class Window(QMainWindow):
         except RecordingError as error:
             self.complain(str(error))
 
-    def _say(self, text: str) -> None:
+    def _show_text(self, text: str) -> None:
         """Add a note to the events."""
         self._live.note(self.now_ms(), None, text)
 

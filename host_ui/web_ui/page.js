@@ -75,7 +75,7 @@ function show(now) {
   log($("events"), now.events.map(([ms, kind, text]) => event(ms, kind, text)), EVENTS_MAX);
   for (const [kind, text] of now.notices) {
     set($("result"), { textContent: text, className: kind });
-    wall.say(kind, text);
+    wall.showNotice(kind, text);
   }
   log($("printed"), (now.printed ?? []).map((line) => `${line}\n`), LINES_MAX);
 }

@@ -169,9 +169,9 @@ class Presenter:
             raise FaultError("only simulated nodes can be killed, or split up, from here")
         self._actions.do(parse(words), self._link.now_ms())
 
-    def do_turn(self, node: int, pin: int, value: float) -> None:
+    def do_set_input(self, node: int, pin: int, value: float) -> None:
         """Have a button of a simulated node be pressed (1) or not (0), or a slider be there."""
-        self._simulated.turn(node, pin, value)
+        self._simulated.set_input(node, pin, value)
 
     def do_go(self, at_ms: float) -> None:
         """Show that moment of what is kept."""

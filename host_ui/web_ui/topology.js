@@ -198,7 +198,7 @@ class NodeView {
     }
     for (const part of seen.parts) {
       if (!this.parts.has(part.pin)) {
-        const fresh = PARTS[part.kind](part, (value) => this.sendCommand("turn", this.id, part.pin, value), this.id);
+        const fresh = PARTS[part.kind](part, (value) => this.sendCommand("set_input", this.id, part.pin, value), this.id);
         this.parts.set(part.pin, { kind: part.kind, ...fresh });
         this.row.append(fresh.root);
         if (fresh.knob) this.knobs.append(fresh.knob);

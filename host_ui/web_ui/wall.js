@@ -29,7 +29,7 @@ export class Wall {
   }
 
   /** What became of the last change. */
-  say(kind, text) {
+  showNotice(kind, text) {
     if (kind === "good") return; // one sees it
     const said = make("p", { className: `said ${kind}`, role: "alert", textContent: text });
     this.tiles.append(said);

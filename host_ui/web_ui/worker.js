@@ -2,7 +2,7 @@
 
 import { begin } from "./python.js";
 
-const TURN_MS = 8;
+const STEP_MS = 8;
 
 const python = await begin(["raftnow.zip"], (loaded) => postMessage({ loaded }));
 const demo = python.runPython(`
@@ -12,9 +12,9 @@ BrowserDemo()
 postMessage({ about: demo.about() });
 onmessage = ({ data }) => demo.execute(JSON.stringify(data));
 
-function turn() {
-  const viewState = demo.turn();
+function step() {
+  const viewState = demo.step();
   if (viewState) postMessage({ viewState });
-  setTimeout(turn, TURN_MS);
+  setTimeout(step, STEP_MS);
 }
-turn();
+step();

@@ -49,7 +49,7 @@ class BenchCluster:
         self.mbits = MBITS[world.nodes[1].rate]
         self._written = 0
         self.last_us = {}  # node -> when it gave its last frame to the radio
-        world.hear_all(self._heard)
+        world.add_listener(self._heard)
         self.lengths = {}  # type of frame -> length of the longest one
         self.wait(world.leader)
         self.first_leader_ms = world.now_ms  # all nodes are switched on at 0

@@ -44,7 +44,7 @@ def _watch(name, minutes):
     LAYOUTS[name](world)
     world.run(_SETTLE_MS)
     led = len(world.checks.leaders)
-    world.hear_all(hear)
+    world.add_listener(hear)
     world.run(60_000 * minutes)
     return {
         "layout": name,

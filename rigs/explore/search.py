@@ -22,14 +22,14 @@ BUDGET = {
 }
 
 
-def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, say=None):
+def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=None):
     """Explore until `states` are known, `seconds` are over, or no state is left. Returns a dict for
     JSON.
 
     `depth`: all states that fewer actions can reach are known. `full_paths`: the number of states
     after an election, two proposals and a restart. If `ok` is False, there is a `violation` with
     its `path`."""
-    say = say or (lambda text: print(text, file=sys.stderr, flush=True))
+    on_progress = on_progress or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     root = Model(budget).initial()
     # key -> (key of the state before, action's number, successor's)
@@ -60,7 +60,7 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, say=None):
                 if over:
                     break
             else:
-                say("depth %d: %d states, %d transitions" % (depth, known, transitions))
+                on_progress("depth %d: %d states, %d transitions" % (depth, known, transitions))
                 depth += 1
     took_s = time.perf_counter() - began_s
     result = {

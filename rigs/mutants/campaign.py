@@ -52,23 +52,23 @@ def catalogue() -> list[Mutant]:
     return [mutant for path in CATALOGUES for mutant in read_catalogue(path)]
 
 
-def mutants(only="", say=None):
+def mutants(only="", on_progress=None):
     """Run all mutants, or those with `only` in their name. Returns a dict for JSON: `ok` if every
     mutant is killed, and no killer complains about the real core. Raises CatalogueError."""
-    say = say or (lambda text: print(text, file=sys.stderr, flush=True))
+    on_progress = on_progress or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     chosen = [mutant for mutant in catalogue() if only in mutant.name]
     killers = {killer for mutant in chosen for killer in mutant.killers}
     # `make fuzz` runs many seeds with the real core: here they would take too long.
     sound = _tried((None, sorted(one for one in killers if not one.startswith("seeds:"))))
     for killer, seen in sound.noticed.items():
-        say("the real core: %s: %s" % (killer, seen))
+        on_progress("the real core: %s: %s" % (killer, seen))
     work = [(mutant, mutant.killers) for mutant in chosen]
     trials = []
     with ThreadPool(os.cpu_count() or 1) as pool:
         for trial in pool.imap(_tried, work):
             trials.append(trial)
-            say(trial.line())
+            on_progress(trial.line())
     survivors = [trial.mutant.name for trial in trials if not trial.killed]
     return {
         "ok": not survivors and not sound.noticed,

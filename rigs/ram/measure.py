@@ -63,7 +63,7 @@ PROFILES = {
 }
 
 
-def measure(say: Callable[[str], None] = print) -> dict:
+def measure(on_progress: Callable[[str], None] = print) -> dict:
     """Returns a dict for JSON: bytes by name, and `above_goal`, {name: bytes above the limit}; `ok`
     if that is empty. Raises rigs.ram.interpreter.ProgramError."""
     nodes = {}
@@ -71,11 +71,11 @@ def measure(say: Callable[[str], None] = print) -> dict:
         simulation = Simulation(profile)
         nodes[name] = [Replayed(simulation, me, trace) for me, trace in simulation.traces.items()]
         for node, whose in zip(nodes[name], ("leader", "follower"), strict=True):
-            say("%s, %s: %s" % (name, whose, node))
+            on_progress("%s, %s: %s" % (name, whose, node))
     basic, full = nodes["basic"], nodes["full"]
     modules = basic[0].modules | full[0].modules
     for name, size in sorted(modules.items(), key=lambda item: -item[1]):
-        say("%7d  %s%s" % (size, name, "" if name in basic[0].modules else "  (full only)"))
+        on_progress("%7d  %s%s" % (size, name, "" if name in basic[0].modules else "  (full only)"))
     result = {
         "basic_heap_bytes": max(node.heap for node in basic),
         "full_heap_bytes": max(node.heap for node in full),

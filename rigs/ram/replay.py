@@ -234,7 +234,7 @@ def take(line):
         chip.count += 1
 
 
-def replay_turn(node):
+def replay_step(node):
     """Replaces Node.step: runs the next turn of the trace, and the commands before it. Prints how
     much of the heap was in use, and how much garbage was made."""
     while True:
@@ -311,5 +311,5 @@ espnow.random_below = _next_draw  # firmware.start imports it from there
 from raftnow.firmware import start  # noqa: E402
 
 step = node.Node.step
-node.Node.step = replay_turn
+node.Node.step = replay_step
 supervisor.run(lambda: start.start(None))

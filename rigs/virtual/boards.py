@@ -30,7 +30,7 @@ from rigs.virtual.process import VirtualBoard
 # Each answer of the serial console ends with this. Programs should not print it.
 PROMPT = process.PROMPT.decode()
 # How often the serial ports and the watchdogs are checked, s.
-_TURN_S = 0.05
+_STEP_S = 0.05
 WAIT_S = 120  # for console output; far more than a board needs on a busy host
 OPTIONS = {"program_us", "erase_us", "ticks_offset_ms", "wifi", "espnow_v2"}
 OPTIONS |= {"leak_after", "torn_every", "has_eui64"}
@@ -83,7 +83,7 @@ class VirtualBoards:
             with self._lock:
                 ends = [end for board in self._boards.values() for end in board.ends()]
             try:
-                select.select(ends, [], [], _TURN_S)
+                select.select(ends, [], [], _STEP_S)
             except (OSError, ValueError):
                 pass  # a board was switched off between the two lines
             with self._lock:

@@ -106,7 +106,7 @@ class HomeAssistant:
             return None
 
 
-def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
+def run(hass: str, seconds: float, on_progress: Callable[[str], None] = print) -> dict:
     """Press a switch in Home Assistant, while the active gateway loses power. Then
     leave everything running for `seconds`. Raises VirtualBoardError, TimeoutError."""
     broker = Broker(DATA / "assistant" / "broker")
@@ -115,7 +115,7 @@ def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
     try:
         gateway = broker.settings(lamp={"component": "switch"})
         with VirtualCluster(CLUSTER, BOARDS, gateway=gateway) as demo:
-            say("Home Assistant starts; the first time, that takes some minutes")
+            on_progress("Home Assistant starts; the first time, that takes some minutes")
             assistant = HomeAssistant(hass, broker)
             until(lambda: assistant.state(SWITCH) == "off")
             for press in range(2 * BOARDS):
@@ -126,10 +126,10 @@ def run(hass: str, seconds: float, say: Callable[[str], None] = print) -> dict:
                 assistant.ask("api/services/switch/turn_" + state, entity_id=SWITCH)
                 until(lambda state=state: assistant.state(SWITCH) == state)
                 took.append(time.monotonic() - began)
-                say("%s after %.2f s" % (state, took[-1]))
+                on_progress("%s after %.2f s" % (state, took[-1]))
                 time.sleep(3)
             entities = [one["entity_id"] for one in assistant.ask("api/states")]
-            say("%s, user and password: %s" % (URL, USER))
+            on_progress("%s, user and password: %s" % (URL, USER))
             time.sleep(seconds)
     finally:
         if assistant:

@@ -109,7 +109,7 @@ class Person(MqttClient):
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
         self._say(0x32, body + b"\0" + text.encode())
 
-    def look(self, seconds=0.0):
+    def process(self, seconds=0.0):
         """Hear what the broker says for so long."""
         end = time.monotonic() + seconds
         while True:
@@ -124,7 +124,7 @@ class Person(MqttClient):
 
     def until(self, is_done, seconds=WAIT_S) -> float:
         """Seconds until `is_done()`. Raises TimeoutError."""
-        return until(is_done, seconds, self.look)
+        return until(is_done, seconds, self.process)
 
 
 def cut_power(demo: VirtualCluster, node: int) -> None:
@@ -150,7 +150,7 @@ class _Log:
         self._entries = {}  # index: (term, commands)
         self.term = 0
 
-    def hear(self, heard):
+    def observe(self, heard):
         message = heard.message
         if message is None or message.type != APPEND:
             return
@@ -178,7 +178,7 @@ def _active_gateway(link: Link, leader: int) -> int:
     return status[0]
 
 
-def run_power_cuts(deaths: int, say: Callable[[str], None] = print) -> dict:
+def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> dict:
     """Somebody presses a switch ten times a second, while the active gateway loses its power
     `deaths` times, each fourth time together with the leader. Raises VirtualBoardError,
     TimeoutError."""
@@ -189,22 +189,22 @@ def run_power_cuts(deaths: int, say: Callable[[str], None] = print) -> dict:
     try:
         with (
             VirtualCluster("home", BOARDS, gateway=broker.settings()) as demo,
-            Link.to(demo.cluster, log.hear) as link,
+            Link.to(demo.cluster, log.observe) as link,
         ):
             person = Person(broker, "home")
             person.until(lambda: person.last("online") == "online")
 
-            def go_on(seconds):
+            def advance(seconds):
                 nonlocal pressed
                 end = time.monotonic() + seconds
                 while time.monotonic() < end:
                     pressed += 1
                     person.want(PLACE, str(pressed))
-                    person.look(PRESS_S)
+                    person.process(PRESS_S)
                     link.run(lambda: False, 0)
 
             link.wait_leader(WAIT_S)
-            go_on(REST_S)
+            advance(REST_S)
             for death in range(1, deaths + 1):
                 leader = link.wait_leader(WAIT_S)
                 active = _active_gateway(link, leader)
@@ -214,13 +214,13 @@ def run_power_cuts(deaths: int, say: Callable[[str], None] = print) -> dict:
                 for node in {active} if death % 4 else {active, leader}:
                     cut_power(demo, node)
                 while len(person.told["online"]) == online_count:
-                    go_on(PRESS_S)
+                    advance(PRESS_S)
                 took[how].append(time.monotonic() - began)
-                say(
+                on_progress(
                     "node %d dies %s: another one serves after %.1f s"
                     % (active, how, took[how][-1])
                 )
-                go_on(REST_S)
+                advance(REST_S)
                 elections += log.term - term if death % 4 else 0
             person.until(lambda: person.last("database/" + PLACE) == str(pressed))
             link.run(lambda: log.values(PLACE)[-1:] == [pressed], WAIT_S)
@@ -243,19 +243,19 @@ class _Presser:
     def come(self):
         """Connect to the broker, and wait until a board serves it. Returns how long that took."""
         self._person = Person(self._broker, "home", self._told)
-        return self.wait_online(self._person.look)
+        return self.wait_online(self._person.process)
 
     def press(self):
         online = self._told["online"]
         was_offline = online[-1] == "offline"
         self.pressed += 1
         self._person.want(PLACE, str(self.pressed))
-        self._person.look(CALM_S)
+        self._person.process(CALM_S)
         self._meanwhile()
         if was_offline or online[-1] == "offline":
             self._forgotten.update(range(self.pressed - FORGOTTEN, self.pressed + 1))
 
-    def go_on(self, seconds):
+    def advance(self, seconds):
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             self.press()
@@ -285,7 +285,7 @@ class _Presser:
         }
 
 
-def run_outages(minutes: float, seed: int = 1, say: Callable[[str], None] = print) -> dict:
+def run_outages(minutes: float, seed: int = 1, on_progress: Callable[[str], None] = print) -> dict:
     """For so long, the router restarts on other channels, and refuses, and the broker restarts:
     by that, the cluster must not lose its leader, nor a change that the broker still has. Raises
     VirtualBoardError; TimeoutError if no board serves though all is well again."""
@@ -296,15 +296,15 @@ def run_outages(minutes: float, seed: int = 1, say: Callable[[str], None] = prin
     try:
         with (
             VirtualCluster("home", BOARDS, seed=seed, gateway=broker.settings()) as demo,
-            Link.to(demo.cluster, log.hear) as link,
+            Link.to(demo.cluster, log.observe) as link,
         ):
             presser = _Presser(broker, lambda: link.run(lambda: False, 0))
-            presser.go_on(REST_S)
+            presser.advance(REST_S)
             first, end = log.term, time.monotonic() + 60 * minutes
             while time.monotonic() < end:
                 what, seconds = draws.choice(list(OUTAGES)), draws.choice(OUTAGE_S)
                 channel, refusal = draws.choice((1, 6, 11)), OUTAGES[what]
-                say("the router %s, for %d s" % (what, seconds))
+                on_progress("the router %s, for %d s" % (what, seconds))
                 if refusal is None:
                     presser.wait_made()  # it keeps nothing on the disk
                     broker.kill()
@@ -313,13 +313,13 @@ def run_outages(minutes: float, seed: int = 1, say: Callable[[str], None] = prin
                     took.append(presser.come())
                 else:
                     demo.boards.move_router(refusal and channel, refusal)
-                    presser.go_on(seconds)
+                    presser.advance(seconds)
                     demo.boards.move_router(channel)
                     took.append(presser.wait_online(presser.press))
                 servers.append(_active_gateway(link, link.wait_leader(WAIT_S)))
                 told = "node %d serves %.1f s later, in term %d"
-                say(told % (servers[-1], took[-1], log.term))
-                presser.go_on(REST_S)
+                on_progress(told % (servers[-1], took[-1], log.term))
+                presser.advance(REST_S)
             presser.wait_made()
     finally:
         broker.kill()

@@ -136,7 +136,7 @@ class VirtualBoard:
 
     def type(self, text):
         """Send typed text to the board, or interrupt its program. False if it does not read."""
-        self._hear()  # whether Ctrl-C interrupts it now
+        self._receive()  # whether Ctrl-C interrupts it now
         if self.process is None:
             return True  # it has just ended
         if _CTRL_C in text and self._can_interrupt and self._interrupt(_INTERRUPT_WAIT):
@@ -180,7 +180,7 @@ class VirtualBoard:
         self.port.write(b"")
         if self.process is not None:
             self._listen()
-            self._hear()
+            self._receive()
         if _is_past(self._bites_at):
             with open(self.log, "a") as log:
                 log.write("Task watchdog got triggered.\n")
@@ -198,7 +198,7 @@ class VirtualBoard:
             if _IS_RAW in text or PROMPT in text:
                 self._is_raw = _IS_RAW in text
 
-    def _hear(self):
+    def _receive(self):
         """Handle the messages of the fake chip."""
         chunk = None if self.process is None else _read(self._messages)
         if chunk is None:

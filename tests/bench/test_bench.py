@@ -115,7 +115,7 @@ def test_a_node_gets_each_piece_of_a_snapshot_once():
     for _ in range(100):
         cluster.write(cluster.world.leader())
     kinds = []
-    cluster.world.hear_all(lambda frame: kinds.append((frame[1], len(frame) > 100)))
+    cluster.world.add_listener(lambda frame: kinds.append((frame[1], len(frame) > 100)))
     for me in off:
         cluster.world.restart(me)
     cluster.settled()

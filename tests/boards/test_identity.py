@@ -30,4 +30,4 @@ def test_boards_of_one_batch_have_different_identities(batch):
     assert len({batch.ask(name, line) for name in MACS}) == 2
     for name, mac in MACS.items():
         with SerialBoard(batch.port(name)) as board:
-            assert provision.look(board).chip == mac.hex()
+            assert provision.identify(board).chip == mac.hex()

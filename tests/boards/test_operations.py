@@ -220,7 +220,7 @@ def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
     with DemoCluster(nodes=3) as cluster:
         sent = []
         cluster.network.on_sent = sent.append
-        assert status.look(cluster.cluster)["voters_heard"] == 3
+        assert status.collect(cluster.cluster)["voters_heard"] == 3
         with cluster.link() as link:
             link.run(lambda: False, 2)
         recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
@@ -235,7 +235,7 @@ def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
 
         unplayed = list(recording)
         play(unplayed)
-        found = status.look(cluster.cluster, 0.5)
+        found = status.collect(cluster.cluster, 0.5)
     assert len(unplayed) < len(recording) - 10
     assert found["state"] == status.DOWN and found["leader"] is None
     assert found["nodes"] == []
@@ -387,7 +387,7 @@ def test_a_cluster_goes_on_without_its_majority():
                 demo.boards.start(demo.board(node))
 
             def all_joined():
-                old.pump()
+                old.poll()
                 databases = link.databases()
                 return [databases.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {2: 6}] * 5
 

@@ -73,6 +73,6 @@ def test_no_board_uses_a_patch_that_was_taken_back(monkeypatch):
         admin_request=lambda *request: sent.append(request[:2]),
         wait_leader=lambda timeout_s: 1,
     )
-    monkeypatch.setattr(patch, "look", lambda link, node: patch.Firmware(0, HASHES))
+    monkeypatch.setattr(patch, "read_firmware", lambda link, node: patch.Firmware(0, HASHES))
     patch.update(link, print)
     assert sent == [(ADMIN_PATCH, 0)]

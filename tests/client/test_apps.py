@@ -62,7 +62,7 @@ class Workshop(Testbed):
                     self.from_client.append(frame)
                     for node in self.on():
                         if not self.is_lost():
-                            node.radio.heard.append(frame)
+                            node.radio.inbox.append(frame)
             if until():
                 return True
         return False
@@ -267,7 +267,7 @@ def test_recorded_pieces_and_strangers_bring_no_app(workshop):
         app_files.remove(shop[number].files, number_of(old))
         shop.boot(number)  # it has restarted, and knows no peers
         for frame in (*sent[0], forged):
-            shop[number].radio.heard.append(frame)
+            shop[number].radio.inbox.append(frame)
     shop.run(1000)
     assert [app_files.numbers(node.files) for node in shop.on()] == 3 * [[number_of(new)]]
     assert shop.apps() == {number_of(new)}
@@ -292,7 +292,7 @@ def test_a_patch_arrives_like_an_app_and_recorded_admin_requests_change_nothing(
     recorded = [frame for frame in shop.from_client if frame[1] == ADMIN_REQUEST]
     assert len(recorded) >= 2
     for node in shop.on():
-        node.radio.heard.extend(recorded)
+        node.radio.inbox.extend(recorded)
     shop.run(2000)
     assert patches() == {number_of(image)}
 
@@ -310,7 +310,7 @@ def test_a_recorded_piece_does_not_stop_a_node_from_asking(workshop):
 
     def is_one():
         if shop.now_ms % 1000 < shop.step_ms:
-            shop[1].radio.heard.append(recorded)
+            shop[1].radio.inbox.append(recorded)
         return shop.is_one()
 
     assert shop.run(15_000, is_one)

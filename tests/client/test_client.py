@@ -401,14 +401,14 @@ def test_a_collector_that_forgot_this_client_is_not_silent():
     one.tick(0)
     one.datagram(welcome(one), 0)
     one.datagram(protocol.prove(one.subscription.name, b"a nonce."), 60_000)
-    assert one.subscription.heard_ms == 60_000
+    assert one.subscription.last_seen_ms == 60_000
 
 
 def test_frames_with_a_wrong_secret_are_counted_and_ignored():
     one, node = client(), FakeNode(3, secret=b"another secret, 32 bytes long...")
     one.datagram(node.says(APPEND, EVERYONE, term=1), 10)
     assert one.wrong_secret_frames == 1 and one.nodes == {}
-    (heard,) = one.heard()
+    (heard,) = one.received()
     assert heard.message is None and heard.reason == "tag"
 
 
@@ -456,7 +456,7 @@ def test_a_database_that_changes_often_arrives_whole():
             answer = nodes[poll.dst - 1].status(one.id, *fields, applied_index=index)
             one.datagram(answer, now_ms)
             poll = next((m for m in sent(one) if m.type == POLL), None)
-        whole += sum(frame.database is not None for frame in one.heard())
+        whole += sum(frame.database is not None for frame in one.received())
     assert whole > 40
 
 
@@ -504,7 +504,7 @@ def test_recorded_frames_do_not_look_like_a_cluster():
         one.datagram(recorded[now_ms // 50 % 2], now_ms)
         one.tick(now_ms)
     assert not one.nodes and one.leader is None
-    assert {heard.reason for heard in one.heard() if not heard.ours} == {"unverified"}
+    assert {heard.reason for heard in one.received() if not heard.ours} == {"unverified"}
 
 
 def test_frames_that_are_two_seconds_late_are_ignored():
@@ -565,7 +565,7 @@ def test_a_database_in_pieces():
             one.datagram(piece, now_ms)
     assert offsets == [0, 150, 300]
     assert one.databases() == {3: (7, dict(enumerate(values)))}
-    images = [h.database for h in one.heard() if h.database]
+    images = [h.database for h in one.received() if h.database]
     assert [database.database_of(image).values for image in images] == [dict(enumerate(values))]
 
 

@@ -146,8 +146,8 @@ def test_a_mute_leader_is_replaced_and_recovers_without_the_client():
         assert done.stdout == "node %d: done\n" % old, done.stderr
         assert link.wait_leader(WAIT_S, other_than=old) != old
         seen = link.client.nodes[old]
-        muted_ms = seen.heard_ms
-        assert link.run(lambda: seen.heard_ms > muted_ms + 1000, WAIT_S)
+        muted_ms = seen.last_seen_ms
+        assert link.run(lambda: seen.last_seen_ms > muted_ms + 1000, WAIT_S)
         assert running.nodes.boots(running.node(old)) == 1
         words = ["fault", "reboot", str(old), "--cluster", path]
         done = CliRunner().invoke(cli.app, words)

@@ -10,7 +10,7 @@ from raftnow.collector import protocol
 from raftnow.firmware.admin import ADMIN_REMOVE
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client import requests
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
 from tests.demo_cluster import DemoCluster, is_forward
 from tests.waiting import WAIT_S
@@ -60,7 +60,7 @@ def test_frames_that_waited_for_us_are_not_older_than_our_last_look():
         ((9000, 50, 60), (3210, 4990, 5000)),
         ((None, 50, 60), (4990, 5000, 5000)),  # our own answer to the first
     ):
-        heard = [HeardFrame(5000, b"", None, ticks_ms=each) for each in ticks]
+        heard = [ReceivedFrame(5000, b"", None, ticks_ms=each) for each in ticks]
         link_module._date_back(heard, 3210)
         assert tuple(one.at_ms for one in heard) == times
 
@@ -121,7 +121,7 @@ def test_a_collector_that_serves_others_says_so(monkeypatch):
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as collector:
         collector.bind(("127.0.0.1", 0))
         with Link("127.0.0.1", collector.getsockname()[1], "test", b"x" * 32) as link:
-            link.pump()
+            link.poll()
             collector.sendto(protocol.rejected(protocol.FULL), collector.recvfrom(99)[1])
             with pytest.raises(LinkError, match="serves 4 clients already"):
                 link.wait_leader(WAIT_S)
@@ -154,7 +154,7 @@ def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypat
     with cluster.link() as link:
         for _ in range(2):
             cluster.sleep(1.3)
-            link.pump()
+            link.poll()
             assert link.diagnosis() == ""
             link.wait_leader(5)
         cluster.network.is_down = True
@@ -178,11 +178,11 @@ def test_a_flood_does_not_block_the_caller():
 
     def recvfrom(size):
         received.append(size)
-        assert len(received) <= link_module.DATAGRAMS_A_PUMP
+        assert len(received) <= link_module.DATAGRAMS_PER_POLL
         return b"noise", ("127.0.0.1", 1)
 
     flooded = SimpleNamespace(recvfrom=recvfrom, send=len)
-    assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).pump() == [] and received
+    assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).poll() == [] and received
 
 
 def test_noise_does_not_hide_the_leader(cluster):
@@ -202,7 +202,7 @@ def test_frames_that_waited_for_us_have_the_time_at_which_they_were_heard(cluste
         link.wait_leader(5)
         before_ms = link.now_ms()
         cluster.sleep(0.6)
-        times = [one.at_ms for one in link.pump() if one.mac is not None]
+        times = [one.at_ms for one in link.poll() if one.mac is not None]
         assert times == sorted(times) and times[0] >= before_ms - 50
         gaps = [b - a for a, b in zip(times, times[1:], strict=False)]
         assert times[-1] - times[0] > 300 and max(gaps) < 300

@@ -267,8 +267,8 @@ OUTPUT_EXAMPLES = [
 def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world, _ = runs((EXAMPLES / (name + ".py")).read_text())
     world.run(1500)
-    world.turn(1, 34, 1)  # the knob of the thermostat
-    world.turn(1, 0, 1)  # the button of the lamp and of the doorbell
+    world.set_input(1, 34, 1)  # the knob of the thermostat
+    world.set_input(1, 0, 1)  # the button of the lamp and of the doorbell
     chip = world.nodes[1].apps.chip
     # A blinking output is on for long enough: the push takes some milliseconds.
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)

@@ -30,9 +30,9 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
     world, _ = runs((EXAMPLES / "lamp.py").read_text(), 3)
     world.run(500)
     assert shown(world) == {1: 0, 2: 0, 3: 0}
-    world.turn(2, 0, 1)
+    world.set_input(2, 0, 1)
     world.run(100)
-    world.turn(2, 0, 0)
+    world.set_input(2, 0, 0)
     world.run(500)
     assert shown(world) == {1: 1, 2: 1, 3: 1}
     leader = world.leader()
@@ -160,7 +160,7 @@ async def main(cluster):
 """)
     world.run(100)
     for pin, value in ((34, 1), (4, 30.5), (15, -3), (0, 1), (0, 0)):
-        world.turn(1, pin, value)
+        world.set_input(1, pin, value)
         world.run(20)
     world.run(1600)
     assert [text for _, text in said] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
@@ -182,8 +182,8 @@ async def main(cluster):
 def test_examples_run(name, kinds):
     world, said = runs((EXAMPLES / (name + ".py")).read_text(), 3)
     world.run(3000)
-    world.turn(1, 34, 1)
-    world.turn(1, 0, 1)
+    world.set_input(1, 34, 1)
+    world.set_input(1, 0, 1)
     world.run(2000)
     assert [[part["kind"] for part in parts] for parts in world.parts().values()] == 3 * [kinds]
     assert said == []

@@ -99,12 +99,12 @@ def test_a_client_waits_while_the_nodes_stand_still(demo):
         leader = link.wait_leader(WAIT_S)
         simulated.run_at(0)
         assert link.run(lambda: simulated.state.speed == 0, WAIT_S)
-        link.pump()
+        link.poll()
         since_ms = link.now_ms()
         command = client.set(None, 0, 7, since_ms)
         end = time.monotonic() + 3
         while time.monotonic() < end:
-            link.pump()
+            link.poll()
         assert link.now_ms() - since_ms < 100 and not command.finished and link.leader() == leader
         simulated.run_at(0.2)
         assert link.run(lambda: command.finished, 2)

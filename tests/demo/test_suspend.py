@@ -8,7 +8,7 @@ import pytest
 from raftnow.host_ui.client import link
 from raftnow.tools.demo import browser_demo
 
-TURN_MS = 10
+STEP_MS = 10
 
 
 @pytest.mark.parametrize("suspended_ms", [4_000, 3_600_000])
@@ -22,10 +22,10 @@ def test_demo_carries_on_after_a_suspension(monkeypatch, suspended_ms, monotonic
     demo = browser_demo.BrowserDemo()
 
     def run(duration_ms):
-        for _ in range(duration_ms // TURN_MS):
-            clock.client_ms += TURN_MS
-            clock.monotonic_ms += TURN_MS
-            demo.turn()
+        for _ in range(duration_ms // STEP_MS):
+            clock.client_ms += STEP_MS
+            clock.monotonic_ms += STEP_MS
+            demo.step()
 
     run(2000)
     clock.client_ms += suspended_ms

@@ -42,15 +42,15 @@ def test_the_nodes_lead_in_the_order_of_the_seed(seed):
 def test_it_follows_the_callers_clock_but_never_hurries():
     world, _ = lives()
     for now_s in (100, 100.01, 100.02):
-        world.go_on(now_s)
+        world.advance(now_s)
     assert world.now_ms == pytest.approx(20)
-    world.go_on(500)  # the computer was busy, or slept
+    world.advance(500)  # the computer was busy, or slept
     assert world.now_ms == pytest.approx(20 + STEP_MAX_MS)
     world.run_at(0.5)
-    world.go_on(500.02)
+    world.advance(500.02)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
     world.run_at(0)
-    world.go_on(500.04)
+    world.advance(500.04)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
 
 

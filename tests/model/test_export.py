@@ -5,7 +5,7 @@ import csv
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import export
 from raftnow.host_ui.model.recording import Note, Recording, Writer, header, pack
 from raftnow.host_ui.model.timeline import load_history
@@ -32,7 +32,9 @@ def recorded(path, items):
 
 def heard(frame, at_ms=1000, **fields):
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0, 0)
-    return HeardFrame.by(codec, at_ms, frame, **{"ticks_ms": 77, "rssi": -61, "mac": MAC, **fields})
+    return ReceivedFrame.by(
+        codec, at_ms, frame, **{"ticks_ms": 77, "rssi": -61, "mac": MAC, **fields}
+    )
 
 
 def encoded(kind, /, **fields):

@@ -6,7 +6,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.watch import PUMP_S, Watch
+from raftnow.host_ui.watch import POLL_S, Watch
 from raftnow.tools.cli.main import app
 from raftnow.tools.demo import bugs
 
@@ -20,8 +20,8 @@ def test_a_bug_in_one_node_is_noticed_live_and_in_the_recording(name, tmp_path):
         with Watch(running.cluster, record) as watching:
             end = time.monotonic() + 180  # a busy computer simulates more slowly
             while not watching.live.model.alarms and time.monotonic() < end:
-                watching.pump()
-                time.sleep(PUMP_S)
+                watching.poll()
+                time.sleep(POLL_S)
             alarms = watching.live.model.checker.alarms
             happened = [event.text for event in watching.live.model.events]
     assert alarms, "\n".join(happened[-60:])

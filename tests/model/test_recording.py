@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import (
     Note,
@@ -67,7 +67,7 @@ def test_the_random_recording_has_everything(items):
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
     assert any(b.database for b in model.nodes.values())
-    assert len({item.reason for item in items if isinstance(item, HeardFrame)}) > 3
+    assert len({item.reason for item in items if isinstance(item, ReceivedFrame)}) > 3
 
 
 def test_more_ticks_change_nothing(items):

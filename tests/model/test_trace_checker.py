@@ -3,7 +3,7 @@
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.host_ui.client.client import HeardFrame, in_clear
+from raftnow.host_ui.client.client import ReceivedFrame, in_clear
 from raftnow.host_ui.model import trace_checker
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.timeline import Live
@@ -61,7 +61,7 @@ class FrameSequence:
         frame = bytearray(FRAME_MAX)
         length = codec.encode(message, frame)
         clear = in_clear(secrets, bytes(frame[:length]))
-        return HeardFrame(self.now_ms, clear, message, None, ours=src >= CLIENT_ID)
+        return ReceivedFrame(self.now_ms, clear, message, None, ours=src >= CLIENT_ID)
 
 
 def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
@@ -260,7 +260,7 @@ def test_faults_alone_cause_no_alarm(seed, until_ms):
     checker = TraceChecker()
 
     def hear(frame):
-        checker.take(HeardFrame.by(codec, world.now_us // 1000, frame))
+        checker.take(ReceivedFrame.by(codec, world.now_us // 1000, frame))
 
     world.on_frame = hear
     world.run_until(until_ms)

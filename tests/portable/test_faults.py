@@ -80,7 +80,7 @@ def test_the_short_frames_of_strangers_do_not_harm_a_deaf_node():
     me = testbed.leader().number
     assert testbed.inject(me, DEAFEN, 100) == ACCEPTED
     before = testbed[me].driver.codec.drops["short"]
-    testbed.hears(me, b"o", b"on", b"on and off")
+    testbed.deliver_to(me, b"o", b"on", b"on and off")
     assert testbed[me].driver.codec.drops["short"] == before + 3
 
 
@@ -116,7 +116,7 @@ def test_a_recorded_fault_does_nothing():
     me = testbed.leader().number
     recorded = testbed.client_sends(FAULT, me, 1, body(100, 1), operation=MUTE)
     testbed.run(1500)
-    testbed[me].radio.heard.append(recorded)
+    testbed[me].radio.inbox.append(recorded)
     assert sent(testbed, me, 200) > 0
     assert testbed[me].driver.drops["replay"] == 1
 

@@ -98,7 +98,7 @@ def test_a_node_that_does_not_lead_serves():
 
 def test_a_change_that_is_said_at_most_once_counts_too():
     house = House()
-    house.broker.say("raftnow/demo/database/1/set", "7")
+    house.broker.publish_to_client("raftnow/demo/database/1/set", "7")
     house.until(lambda: house.told("database/1") == "7")
     assert house.leader().driver.machine.values[1] == 7
 
@@ -178,7 +178,7 @@ def test_a_broker_that_rejects_for_a_while():
     house = House()
     first = house.named()
     house.broker.reason = 0x86
-    house.broker.connection.say(0xE0, b"\x8b")
+    house.broker.connection.send_packet(0xE0, b"\x8b")
     house.until(lambda: house.status()[2:] == (REJECTED, 0x86))
     house.run(20_000)
     house.broker.reason = 0
@@ -195,7 +195,7 @@ def test_a_node_whose_app_reads_a_lot_does_not_stand_still():
         done(BUSY if len(asked) < 50 else COMMITTED)
 
     house[house.named()].driver.replica.read = read
-    house.broker.connection.say(0xE0, b"\x8b")
+    house.broker.connection.send_packet(0xE0, b"\x8b")
     house.until(lambda: len(asked) >= 50)
     assert len(set(asked)) == len(asked), "it goes on with its work before it asks again"
 
@@ -299,7 +299,7 @@ def test_a_home_assistant_that_starts_is_told_all():
     house = House()
     house.until(lambda: house.told("database/lamp") == "0")
     house.broker.kept.clear()
-    house.broker.say("homeassistant/status", "online")
+    house.broker.publish_to_client("homeassistant/status", "online")
     house.until(lambda: house.told("database/lamp") and house.told("node/3"))
 
 

@@ -80,7 +80,7 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     house.drop = drop_first_write
     house.want(1, "1")
     house.until(lambda: copies)
-    house.broker.connection.say(0xE0, b"\x8b")
+    house.broker.connection.send_packet(0xE0, b"\x8b")
     house.want(1, "2")
     house.run(4000)
     house.drop = None
@@ -262,7 +262,9 @@ def test_long_changes_that_wait_are_bounded():
 def check_long_changes(name: str, text: str) -> None:
     def attack(house, connection, n):
         house.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
-        house.broker.say(BASE + "database/%s/set" % (name if n else 1), text if n else "5")
+        house.broker.publish_to_client(
+            BASE + "database/%s/set" % (name if n else 1), text if n else "5"
+        )
 
     check_bounded(attack, 2000, 5000)
 
@@ -324,7 +326,7 @@ def test_repeated_birth_messages_do_not_starve_any_key():
     house.broker.kept.clear()
     house.broker.said.clear()
     for _ in range(250):
-        house.broker.say("homeassistant/status", "online")
+        house.broker.publish_to_client("homeassistant/status", "online")
         house.run(20)
     topics = [topic for topic, _ in house.broker.said]
     assert [topics.count(BASE + "database/%d" % key) for key in range(40)[10:]] == [1] * 30
@@ -379,7 +381,7 @@ def test_key_with_a_control_character_is_published_and_can_be_set():
 def test_client_pings_although_it_keeps_receiving():
     house = House()
     for _ in range(75):
-        house.broker.say("homeassistant/status", "offline")
+        house.broker.publish_to_client("homeassistant/status", "offline")
         house.run(200)
         assert house.broker.disconnects == []
     assert house.status()[2] == ACTIVE

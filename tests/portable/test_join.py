@@ -46,7 +46,7 @@ def test_a_recorded_hello_does_not_count_as_a_new_node():
     testbed = Testbed(**QUICK)
     testbed.boot(1)
     testbed.run(200)
-    testbed.hears(1, testbed.hello(2, 1, NEW, 1), testbed.hello(3, 1, READY, 1), ms=100)
+    testbed.deliver_to(1, testbed.hello(2, 1, NEW, 1), testbed.hello(3, 1, READY, 1), ms=100)
     assert testbed[1].state == NEW
 
 

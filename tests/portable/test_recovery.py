@@ -171,7 +171,7 @@ def test_a_recording_of_a_later_generation_does_no_harm():
     for _ in range(3):
         for frame in said:
             for node in testbed.nodes.values():
-                node.radio.heard.append(frame)
+                node.radio.inbox.append(frame)
             testbed.run(5)
     assert testbed.rejoined == [] and testbed.leaders == leaders
     testbed.write(8)
@@ -187,7 +187,7 @@ def test_a_recording_of_a_later_generation_delays_one_election():
         since_ms = testbed.now_ms
         while not testbed.leaders:
             for number in rest:
-                testbed[number].radio.heard.append(said[-1])
+                testbed[number].radio.inbox.append(said[-1])
             testbed.run(5)
             assert testbed.now_ms - since_ms < most_ms
         assert testbed.now_ms - since_ms >= least_ms

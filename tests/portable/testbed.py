@@ -32,19 +32,19 @@ CLIENT = client_name(CLIENT_ID, 77, 1)
 
 
 class Radio:
-    """`heard`: frames that this node will receive; `send` is called with each that it says."""
+    """`inbox`: frames that this node will receive; `send` is called with each that it says."""
 
     def __init__(self, send):
-        self.heard = []
+        self.inbox = []
         self.send = send
         self.frame = bytearray()
         self.rssi = -50
         self.rate = FAST
 
     def receive(self):
-        if not self.heard:
+        if not self.inbox:
             return 0
-        frame = self.heard.pop(0)
+        frame = self.inbox.pop(0)
         self.frame[:] = frame  # it gets as short as the frame, as on a chip
         return len(frame)
 
@@ -169,7 +169,7 @@ class Testbed:
             to = node.number
             if to != number and self.reaches(number, to):
                 if self.drop is None or not self.drop(self.read(frame), to):
-                    node.radio.heard.append(frame)
+                    node.radio.inbox.append(frame)
 
     def reaches(self, number, to):
         """True if node `to` hears node `number`."""
@@ -273,10 +273,10 @@ class Testbed:
         codec.now_ms = self.now_ms
         return bytes(buf[: codec.encode(told(type, codec.src, **fields), buf)])
 
-    def hears(self, number, *frames, ms=20):
+    def deliver_to(self, number, *frames, ms=20):
         """Node `number` receives these, one after the other."""
         for frame in frames:
-            self[number].radio.heard.append(frame)
+            self[number].radio.inbox.append(frame)
             self.run(ms)
 
     # The client.
@@ -285,7 +285,7 @@ class Testbed:
         """Node `dst` will hear it; returns the frame."""
         asked = {"dst": dst, "request": request, "data": data, "kind": kind}
         frame = self.sealed(self.client_codec, type, asked | fields)
-        self[dst].radio.heard.append(frame)
+        self[dst].radio.inbox.append(frame)
         return frame
 
     def client_receives(self, kind, dst=CLIENT_ID):

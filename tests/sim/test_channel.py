@@ -23,7 +23,7 @@ class Caller:
     def __init__(self, world, channel, secret=SECRET, is_free=False):
         self.world = world
         self.channel = channel
-        world.hear_all(self.hear)
+        world.add_listener(self.hear)
         world.air.station(OUTSIDER, channel)
         discovery_key = SecretRing(secret).discovery_key(0)
         name = (cluster_hash(CLUSTER),)
@@ -166,7 +166,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
             assert codec.decode(frame, len(frame), message) is None
             table.note(message, -50)
 
-    world.hear_all(hear)
+    world.add_listener(hear)
     world.run(10_000)
     heard = decode(table.encode())
     # A last ack may be on its way when a node leaves.
@@ -178,7 +178,7 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
     channel."""
     world = led(4)
     beside = []
-    world.hear_all(beside.append)
+    world.add_listener(beside.append)
     world.run(200)
     collector = Caller(world, 1, is_free=True)
     for channel in (1, 2, 9):
@@ -195,7 +195,7 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
     """An attacker plays back all frames, and sends some with another secret."""
     world = led(3)
     heard = []
-    world.hear_all(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and heard.append(frame))
+    world.add_listener(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and heard.append(frame))
     collector = Caller(world, 9)
     all_on(world, 9, 60000)
     collector.on = False
@@ -216,8 +216,8 @@ def test_a_node_that_looks_for_its_cluster_gets_an_answer_at_once():
     """A node that looks for its cluster listens for 40 ms on each channel."""
     world = led(1)
     seeks, answers = [], []
-    world.hear_all(lambda frame: frame[1] == DISCOVER and seeks.append(frame))
-    world.hear_all(lambda frame: frame[1] == ANNOUNCE and answers.append(world.now_ms))
+    world.add_listener(lambda frame: frame[1] == DISCOVER and seeks.append(frame))
+    world.add_listener(lambda frame: frame[1] == ANNOUNCE and answers.append(world.now_ms))
     assert world.run_until_true(lambda: seeks, 20_000)
     took_ms = []
     for number in range(50):
@@ -247,7 +247,7 @@ def test_a_visit_is_longer_once_for_an_answer_that_takes_long():
 def test_a_question_that_is_played_back_gets_few_answers():
     world = led(1)
     said, seeks = [], []
-    world.hear_all(lambda frame: seeks.append(frame) if frame[1] == DISCOVER else None)
+    world.add_listener(lambda frame: seeks.append(frame) if frame[1] == DISCOVER else None)
     assert world.run_until_true(lambda: seeks, 20_000)
     caller = Caller(world, 1)
     caller.send = said.append

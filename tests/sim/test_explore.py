@@ -17,7 +17,7 @@ from rigs.explore.search import explore
 
 
 def run(budget, **options):
-    return explore(budget=budget, say=lambda text: None, **options)
+    return explore(budget=budget, on_progress=lambda text: None, **options)
 
 
 def states_of(budget, steps):

@@ -43,7 +43,7 @@ def given(monkeypatch, tmp_path):
 def told(only=""):
     """(result, lines for the reader) of a run."""
     lines = []
-    return campaign.mutants(only=only, say=lines.append), lines
+    return campaign.mutants(only=only, on_progress=lines.append), lines
 
 
 @pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)

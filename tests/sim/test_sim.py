@@ -145,7 +145,7 @@ def test_a_full_receive_buffer_drops_the_newest():
     world = led()
     node = world.nodes[1]
     for number in range(100):
-        node.hear(bytes([number]) * 250, -50)
+        node.enqueue_frame(bytes([number]) * 250, -50)
     assert node.rxbuf_drops == 100 - node_module.RXBUF_BYTES // 263
     radio = (ROOT / "firmware" / "radio" / "espnow.py").read_text()
     assert "\nRXBUF_BYTES = const(%d)" % node_module.RXBUF_BYTES in radio
@@ -171,7 +171,7 @@ def test_questions_that_are_played_back_get_no_answers(kind):
     looked for its cluster. Once, that stopped a third or more of all writes."""
     cluster, heard = BenchCluster(5, seed=3), []
     world = cluster.world
-    world.hear_all(lambda frame: heard.append(frame) if frame[1] == kind else None)
+    world.add_listener(lambda frame: heard.append(frame) if frame[1] == kind else None)
     cluster.warm_up()
     successor = world.leader() % 5 + 1
     while not world.transfer(successor):
@@ -207,7 +207,7 @@ def test_an_old_command_that_is_played_back_does_not_even_reach_the_log():
     world = cluster.world
     cluster.warm_up()
     follower = world.leader() % 3 + 1
-    world.hear_all(lambda frame: heard.append(frame) if frame[1] == FORWARD else None)
+    world.add_listener(lambda frame: heard.append(frame) if frame[1] == FORWARD else None)
     for _ in range(3):
         cluster.write(follower)
     cluster.settled()

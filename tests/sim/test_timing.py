@@ -82,7 +82,9 @@ def test_nodes_send_their_acks_one_after_another():
     the same time."""
     cluster = BenchCluster(5)
     acks_us = []
-    cluster.world.hear_all(lambda frame: frame[1] == ACK and acks_us.append(cluster.world.now_us))
+    cluster.world.add_listener(
+        lambda frame: frame[1] == ACK and acks_us.append(cluster.world.now_us)
+    )
     for _ in range(20):
         cluster.write(cluster.world.leader())
     assert min(b - a for a, b in itertools.pairwise(acks_us)) > 1000

@@ -9,7 +9,7 @@ from PyQt6.QtCore import QPointF, QSettings, Qt
 from PyQt6.QtGui import QFontDatabase
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.recording import Writer
 from raftnow.host_ui.model.timeline import Live, load_history
 from raftnow.host_ui.viewer import events, theme
@@ -76,7 +76,7 @@ def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
 
 def test_a_click_does_not_search_the_whole_history(qtbot, monkeypatch):
     history, read, now_s = Live(CLUSTER, 0), [], count(0, 0.001)
-    history.take(one for one in RandomRecording(3).items(900) if isinstance(one, HeardFrame))
+    history.take(one for one in RandomRecording(3).items(900) if isinstance(one, ReceivedFrame))
     item = history.item
     monkeypatch.setattr(history, "item", lambda number: read.append(number) or item(number))
     monkeypatch.setattr(events, "time", SimpleNamespace(perf_counter=lambda: next(now_s)))

@@ -8,7 +8,7 @@ from raftnow.firmware.admin import ADMIN_MOVE, WEAR
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.raft.message import ACK, STALE
 from raftnow.tools.boards.provision import logs
-from raftnow.tools.boards.status import look
+from raftnow.tools.boards.status import collect
 from raftnow.tools.build import ROOT, modules, start_files
 from rigs.virtual.cluster import VirtualCluster
 from tests import app_endings
@@ -369,7 +369,7 @@ def test_an_app_that_blocks_for_long_is_stopped():
             assert link.run(lambda: any(is_ack_of(leader, one) for one in heard[stopped:]), WAIT_S)
             assert clock_ms() - began_ms < 2000
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
-        problems = [problem["what"] for problem in look(running.cluster)["problems"]]
+        problems = [problem["what"] for problem in collect(running.cluster)["problems"]]
         assert problems == ["node %d: %s" % (leader, SAID)]
         assert running.boots()[leader - 1] == 1
 

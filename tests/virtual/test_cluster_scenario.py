@@ -112,7 +112,7 @@ def test_a_board_that_was_off_for_long_gets_a_snapshot(demo, link):
         if heard.message is not None and heard.message.type == SNAPSHOT:
             chunks.append(heard.message.dst)
 
-    link._on_heard = count
+    link._on_frame = count
     demo.boards.start(demo.board(sleeper))
     wait_equal(link, demo, values)
     assert sleeper in chunks

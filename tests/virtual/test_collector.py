@@ -67,7 +67,7 @@ def test_a_collector_is_found_without_an_address(demo, link):
         assert finding.wait_leader(WAIT_S) and finding.host == "127.0.0.1"
         write(finding, 5)
     with Link("", demo.cluster.port, "another cluster", demo.cluster.secret) as other:
-        assert not other.run(lambda: other.client.subscription.heard_ms, 1)
+        assert not other.run(lambda: other.client.subscription.last_seen_ms, 1)
 
 
 def test_boards_follow_a_collector_whose_router_moves(demo, link):
@@ -81,7 +81,9 @@ def test_boards_follow_a_collector_whose_router_moves(demo, link):
         client = routed.client
         assert routed.run(lambda: client.subscription.channel == 6, WAIT_S)
         there_ms = clock_ms()
-        assert routed.run(lambda: max(b.heard_ms for b in client.nodes.values()) > there_ms, WAIT_S)
+        assert routed.run(
+            lambda: max(b.last_seen_ms for b in client.nodes.values()) > there_ms, WAIT_S
+        )
         took_s = time.monotonic() - began
         print("heard on the new channel after %.1f s" % took_s)
         write(routed, 2)

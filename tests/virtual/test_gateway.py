@@ -39,12 +39,12 @@ def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
         person.want("lamp", "0")
         person.until(lambda: person.last("database/lamp") == "0")
         assert "offline" not in person.told["online"]
-        found = status.look(running.cluster)
+        found = status.collect(running.cluster)
         assert found["gateway"]["active"] != active and found["gateway"]["since_s"] < WAIT_S
         assert "is the gateway to 127.0.0.1" in "\n".join(status.lines(found))
 
         broker.kill()
-        until(lambda: "does not answer" in str(status.look(running.cluster)["problems"]))
+        until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
         broker.start()
         person = Person(broker, "served")
         person.until(lambda: person.last("database/2") == "34")

@@ -69,7 +69,7 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
         assert site.mended() == [1, 2, 3], "they have gone back to the one before"
 
         with SerialBoard(site.boards.port(site.board(tried))) as board:
-            assert provision.look(board).patch > 0
+            assert provision.identify(board).patch > 0
         site.boards.flash(site.board(tried), modules(site.changed("other", "pass")))
         site.restart(tried)
         assert tried not in site.mended(), "it was for other firmware"

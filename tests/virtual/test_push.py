@@ -164,7 +164,7 @@ def test_no_app_stops_a_board_for_good(site):
         link.admin_request(ADMIN_RUN, bad.number, WAIT_S)
 
         def is_back():
-            found = apps.look(link, members).values()
+            found = apps.read_running(link, members).values()
             return {told and (told.name, told.shall_run == bad.number) for told in found} == {
                 ("example.py", False)
             }

@@ -34,7 +34,7 @@ _IN_FLASH = _ROM % (0x13, "SPI_FAST_FLASH_BOOT")
 _NOTHING = "invalid header: 0xffffffff\r\n"  # in flash; it tries again and again
 _CHANGE_BAUD = b"\xc0\0\x0f\x08\0"  # how that command to the bootloader begins
 _READ = 4096
-_TURN_S = 0.05
+_STEP_S = 0.05
 
 
 class Plug:
@@ -91,7 +91,7 @@ class Plug:
                 elif starts != (starts := self._bench.boards.boots(self.name)):
                     if self.product == _MICROPYTHON and not self._was_soft():
                         await change(self, product)
-                await asyncio.sleep(_TURN_S)
+                await asyncio.sleep(_STEP_S)
 
     def _runs(self):
         return self._bench.boards.state(self.name) == "on"

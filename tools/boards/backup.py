@@ -86,11 +86,11 @@ def changes(present, wanted):
     return done + [command[1:] for command in sorted(commands)]
 
 
-def restore(link, wanted, say):
+def restore(link, wanted, on_progress):
     """Change the cluster's database to `wanted`, by ordinary commands.
 
-    It changes only what is different, so it can be stopped and called again. `say()` is called
-    after each command. Raises BoardError, LinkError."""
+    It changes only what is different, so it can be stopped and called again. `on_progress()` is
+    called after each command. Raises BoardError, LinkError."""
     why = "another program is changing the same values"
     for _ in range(ROUNDS):
         todo = changes(read(link)[1], wanted)
@@ -99,7 +99,7 @@ def restore(link, wanted, say):
         for _, data in todo:
             command = link.change(None, data, WRITE_S)
             if command.state == DONE:
-                say()
+                on_progress()
             else:
                 why = command.text
     raise BoardError("the database does not have all values of the backup: %s. Try again" % why)

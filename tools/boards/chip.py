@@ -58,7 +58,7 @@ class Chip:
         self._is_fast = False
         self._connected: esptool.ESPLoader | None = None
         log.set_verbosity("silent")
-        with self._talk():
+        with self._translate_errors():
             self._connect()
             is_slow = self.port in _slow_ports or os.environ.get("ESPTOOL_BAUD") == "115200"
             if self._is_real and not is_slow:
@@ -103,7 +103,7 @@ class Chip:
     def _call(self, action: Callable[[esptool.ESPLoader], _Result]) -> _Result:
         """Run an idempotent `action`; if it fails at high speed, once more at 115200 baud. Some
         adapters accept a speed, and then lose all data, or only long packets."""
-        with self._talk():
+        with self._translate_errors():
             try:
                 return action(self._esp)
             except esptool.FatalError:
@@ -126,7 +126,7 @@ class Chip:
         return self
 
     def __exit__(self, *_):
-        with self._talk():
+        with self._translate_errors():
             esptool.reset_chip(self._esp, "hard-reset")
         self.close()
 
@@ -193,7 +193,7 @@ class Chip:
         )
 
     @contextlib.contextmanager
-    def _talk(self):
+    def _translate_errors(self):
         """Turn what goes wrong into a BoardError."""
         try:
             yield

@@ -35,16 +35,16 @@ _CONSOLE_S = 5  # a board that does not start says the same again and again
 
 
 class Flash:
-    """One run. `path`: the cluster file, made if there is none. `talk`: tools.boards.reporter.Talk,
-    or what has its methods.
+    """One run. `path`: the cluster file, made if there is none. `reporter`:
+    tools.boards.reporter.ConsoleReporter, or what has its methods.
 
     `image`: a file, else what fits is found. `role`: of boards that are new to the cluster file.
     `app`: the file with an app for the nodes. Raises BoardError if that one has a mistake.
     """
 
-    def __init__(self, path, talk, image=None, role=NODE, app=None):
+    def __init__(self, path, reporter, image=None, role=NODE, app=None):
         self._path = pathlib.Path(path)
-        self._talk = talk
+        self._reporter = reporter
         self._file = image
         self._role = role
         self._app = provision.compiled_app(pathlib.Path(app)) if app else {}
@@ -71,7 +71,7 @@ class Flash:
         nodes = {board.chip for board in self._cluster.boards if board.role == NODE}
         if nodes and nodes <= self._blank:
             self._has_failed = True
-            self._talk.say(
+            self._reporter.info(
                 str(self._path),
                 "no board is left that remembers this cluster, and none can begin it again:"
                 " 'raftnow cluster destroy', then flash them once more",
@@ -93,7 +93,7 @@ class Flash:
         try:
             return do(port, *others)
         except BoardError as error:
-            self._talk.say(port.name, str(error))
+            self._reporter.info(port.name, str(error))
             self._has_failed = True
             return None
 
@@ -102,25 +102,25 @@ class Flash:
     def _make_ready(self, port, may_erase=True):
         """See that MicroPython runs there with our firmware in it; its provision.Identity. Without
         `may_erase`, raises BoardError if that would take the board's data."""
-        self._talk.say(port.name, "looking")
+        self._reporter.info(port.name, "looking")
         is_saved = False
         with SerialBoard(port.name) as board:
             identity = None
             with contextlib.suppress(NotRunning):
-                identity = provision.look(board)
+                identity = provision.identify(board)
             if identity and self._is_current(board, identity):
-                self._talk.say(port.name, "runs MicroPython, board %s" % identity.chip)
+                self._reporter.info(port.name, "runs MicroPython, board %s" % identity.chip)
                 if identity.patch > 0:
                     text = "has changes that came by radio: 'raftnow update --radio' ends that"
-                    self._talk.say(port.name, text)
+                    self._reporter.info(port.name, text)
                 return identity
             if identity and not identity.is_ours:
                 is_saved = self._save(board, identity)
         with Chip(port) as chip:
             self._write(port, chip, is_saved, may_erase)
-        self._talk.say(port.name, "starting MicroPython: if it takes long, press RESET")
+        self._reporter.info(port.name, "starting MicroPython: if it takes long, press RESET")
         with self._or_official(port), _awake(port) as board:
-            return provision.look(board)
+            return provision.identify(board)
 
     def _is_current(self, board, identity):
         """True if the board runs what we would write."""
@@ -133,7 +133,7 @@ class Flash:
         if self._file or identity.machine.encode() in image.data:
             return False
         text = "keeps its own MicroPython, %s: IMAGE=file brings it new firmware"
-        self._talk.say(board.port, text % identity.machine)
+        self._reporter.info(board.port, text % identity.machine)
         return True
 
     def _image(self, kind):
@@ -170,13 +170,13 @@ class Flash:
                     " backup', then let 'raftnow flash' erase the board" % (port.name, problem)
                 )
             lost = "" if is_saved else " Its files could not be read: there is no copy of them."
-            self._talk.confirm(
+            self._reporter.confirm(
                 "The board at %s %s.%s Erase all that is on it?" % (port.name, problem, lost)
             )
         what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
-        self._talk.say(port.name, "writing MicroPython: " + what)
+        self._reporter.info(port.name, "writing MicroPython: " + what)
         self._written[port] = chip.kind
-        chip.write(image, keep_data, lambda done, of: self._talk.progress(port.name, done, of))
+        chip.write(image, keep_data, lambda done, of: self._reporter.progress(port.name, done, of))
 
     @contextlib.contextmanager
     def _or_official(self, port):
@@ -187,11 +187,13 @@ class Flash:
         except NotRunning as error:
             if port not in self._written:
                 raise
-            self._talk.say(port.name, "does not start: writing the official MicroPython back")
+            self._reporter.info(port.name, "does not start: writing the official MicroPython back")
             said = error.said or _console(port)
             image = self.official(self._written.pop(port))
             with Chip(port) as chip:
-                chip.write(image, True, lambda done, of: self._talk.progress(port.name, done, of))
+                chip.write(
+                    image, True, lambda done, of: self._reporter.progress(port.name, done, of)
+                )
             name = "port-%s.txt" % pathlib.Path(port.name).name  # COM3.txt is no file on Windows 10
             folder = self._keep("console", {name: said.encode()})
             raise BoardError(
@@ -204,7 +206,7 @@ class Flash:
         it shows none."""
         there = {path: board.read(path) for path in board.files()}
         folder = self._keep(identity.chip, there)
-        self._talk.say(board.port, "saved its %d files in %s" % (len(there), folder))
+        self._reporter.info(board.port, "saved its %d files in %s" % (len(there), folder))
         return bool(there)
 
     def _keep(self, name, told):
@@ -247,7 +249,9 @@ class Flash:
             raise ClusterError("%s: %s" % (self._path, error))
         cluster.save(self._path)
         if is_new:
-            self._talk.say(str(self._path), "made, with a new secret: keep it, and do not share it")
+            self._reporter.info(
+                str(self._path), "made, with a new secret: keep it, and do not share it"
+            )
         return cluster
 
     def _make_collector(self, cluster, chip):
@@ -260,11 +264,11 @@ class Flash:
         if len(members) <= 2:
             text = "this is node %d, and the cluster needs it: the collector has to be another one"
             raise BoardError(text % board.id)
-        self._talk.confirm(
+        self._reporter.confirm(
             "This is node %d of the cluster. Should it leave, and become the collector?" % board.id
         )
         text = "node %d leaves: type 'raftnow cluster remove %d' when the collector runs"
-        self._talk.say(str(self._path), text % (board.id, board.id))
+        self._reporter.info(str(self._path), text % (board.id, board.id))
         cluster.boards.remove(board)
         cluster.boards.append(BoardEntry(chip, COLLECTOR, 0))
 
@@ -277,12 +281,12 @@ class Flash:
             raise BoardError(text % (port.name, self._path))
         if self._role == COLLECTOR and entry.role == NODE:
             text = "stays node %d of the cluster: to make it the collector, plug in no other board"
-            self._talk.say(port.name, text % entry.id)
+            self._reporter.info(port.name, text % entry.id)
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         if entry.role == NODE:
             files |= self._app
         with self._or_official(port), _awake(port) as board:
-            if provision.look(board).chip != entry.chip:
+            if provision.identify(board).chip != entry.chip:
                 raise BoardError("another board is at %s now: run this again" % port.name)
             if not entry.is_ready:
                 self._leave_others(port, board)
@@ -299,7 +303,7 @@ class Flash:
             self._save_entry(entry)
             board.restart()
             line = board.wait_for(_UP[entry.role], _START_S)
-        self._talk.say(port.name, "%s (%d files sent)" % (line, count))
+        self._reporter.info(port.name, "%s (%d files sent)" % (line, count))
         return entry
 
     def _save_entry(self, entry):
@@ -322,7 +326,7 @@ class Flash:
         """A board that is new to us may have been in another cluster."""
         other = provision.config_of(board).get("cluster")
         if other and other != self._cluster.name:
-            self._talk.confirm(
+            self._reporter.confirm(
                 "The board at %s belongs to cluster %s. Should it forget that?" % (port.name, other)
             )
         provision.forget(board)
@@ -364,24 +368,24 @@ def _config(cluster, board):
     return cluster.node_config(board.id) if board.role == NODE else cluster.collector_config()
 
 
-def destroy(path, talk, ports):
+def destroy(path, reporter, ports):
     """Have the boards at `ports` forget the cluster, and strike them from its file, which goes with
     the last one. Returns [BoardEntry] of those that still remember it. Raises ClusterError."""
     cluster = Cluster.load(path)
     for port in ports:
         try:
             with SerialBoard(port.name) as board:
-                chip = provision.look(board).chip
+                chip = provision.identify(board).chip
                 entry = next((entry for entry in cluster.boards if entry.chip == chip), None)
                 if entry is None:
                     raise BoardError("the board at %s is not in this cluster" % port.name)
                 provision.forget(board)
         except BoardError as error:
-            talk.say(port.name, str(error))
+            reporter.info(port.name, str(error))
             continue
         cluster.boards.remove(entry)
         cluster.save(path)
-        talk.say(port.name, "has forgotten the cluster")
+        reporter.info(port.name, "has forgotten the cluster")
     if not cluster.boards:
         pathlib.Path(path).unlink()
     return cluster.boards

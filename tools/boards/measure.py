@@ -68,7 +68,7 @@ def save(report, folder=FOLDER):
 
 def _prepare(board):
     """Run measure_on_board.py on the board; returns what kind of board it is."""
-    identity = provision.look(board)
+    identity = provision.identify(board)
     if not identity.is_ours:
         text = "the board at %s does not have our firmware: run 'raftnow flash' first"
         raise BoardError(text % board.port)

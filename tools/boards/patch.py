@@ -32,21 +32,23 @@ class Firmware(NamedTuple):
     hashes: bytes
 
 
-def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> None:
-    """Make all boards run the sources in `root`. `say(text)` is called at each step. Raises
+def update(link: Link, on_progress: Callable[[str], None], root: Path = build.ROOT) -> None:
+    """Make all boards run the sources in `root`. `on_progress(text)` is called at each step. Raises
     BoardError if that needs USB, or if a board does not come back with the patch."""
-    boards = {node: found for node in link.present() if (found := look(link, node))}
+    boards = {node: found for node in link.present() if (found := read_firmware(link, node))}
     hashes = {firmware.hashes for firmware in boards.values()}
     if len(hashes) != 1:
         raise BoardError(_CABLE % "not all boards have the same firmware")
     patch = make(hashes.pop(), root)
     waiting = [node for node, firmware in boards.items() if firmware.patch != patch.number]
     if not waiting:
-        say("all boards that answer have this firmware")
+        on_progress("all boards that answer have this firmware")
     elif patch.number:
-        say("%s: %.1f KB for %d boards" % (patch.name, len(patch.image) / 1024, len(boards)))
+        on_progress(
+            "%s: %.1f KB for %d boards" % (patch.name, len(patch.image) / 1024, len(boards))
+        )
     else:
-        say("back to the firmware that came by cable")
+        on_progress("back to the firmware that came by cable")
     if patch.number:
         push(link, patch, list(boards))
     # Also if no board needs it: a user may have requested another patch, and then pressed Ctrl-C.
@@ -54,8 +56,8 @@ def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> N
     leader = link.wait_leader(ANSWER_S)
     for node in sorted(waiting, key=lambda node: node == leader):
         try:
-            rolling(link, [_RadioTarget(link, node, patch.number)], say)
-            if look(link, node) != (patch.number, boards[node].hashes):
+            rolling(link, [_RadioTarget(link, node, patch.number)], on_progress)
+            if read_firmware(link, node) != (patch.number, boards[node].hashes):
                 text = "node %d fails with this, and runs without it: 'raftnow logs' says why"
                 raise BoardError(text % node)
         except BoardError:
@@ -64,7 +66,7 @@ def update(link: Link, say: Callable[[str], None], root: Path = build.ROOT) -> N
             raise
 
 
-def look(link: Link, node: int) -> Firmware | None:
+def read_firmware(link: Link, node: int) -> Firmware | None:
     """The Firmware of node `node`; None if it does not answer."""
     told = link.read(node, ANSWER_S, STALE, FIRMWARE).values_as(bytes)
     return (

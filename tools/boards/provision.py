@@ -17,7 +17,7 @@ _APP, _SOURCE = "/app.mpy", "/app.py"
 _LOGS = ("/boot.log", "/crash.old", "/crash.log")
 _UP, _UP_S = ", up", 10  # what a board says when it takes part
 
-_LOOK = """
+_IDENTIFY = """
 import binascii, esp32, json, network, os
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
 try:
@@ -81,10 +81,10 @@ class Identity(NamedTuple):
     number: int | None = None  # of the kind of chip; None: a virtual board
 
 
-def look(board):
+def identify(board):
     """The Identity of a tools.boards.serial.SerialBoard."""
     try:
-        identity = Identity(*json.loads(board.run(_LOOK)))
+        identity = Identity(*json.loads(board.run(_IDENTIFY)))
         if re.fullmatch("[0-9a-f]{12}", identity.chip):
             return identity
     except (ValueError, TypeError):

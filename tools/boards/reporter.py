@@ -11,7 +11,7 @@ from raftnow.host_ui.client.printing import printable
 from raftnow.tools.boards import BoardError
 
 
-class Talk:
+class ConsoleReporter:
     """On standard error; used as a context. `yes`: a person has agreed to everything before.
 
     Boards are worked on at the same time, each by a thread: while a person is asked, all wait."""
@@ -32,7 +32,7 @@ class Talk:
     def __exit__(self, *_):
         self._bars.stop()
 
-    def say(self, port, text):
+    def info(self, port, text):
         with self._lock:
             self._bars.console.print(printable("%s: %s" % (port, text)), markup=False)
 

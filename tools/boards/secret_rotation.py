@@ -23,9 +23,10 @@ _REACHED_AGAIN = {
 }
 
 
-def run_rotation(path, boards, say, lost=()):
+def run_rotation(path, boards, on_progress, lost=()):
     """Give a new secret to `boards` (see tools.boards.update.rolling). When all boards in the
-    cluster file `path` have it, they stop using the old one. `say(text)` is called at each step.
+    cluster file `path` have it, they stop using the old one. `on_progress(text)` is called at each
+    step.
 
     `lost`: ids of boards that are gone for good; they are removed from the file. Raises BoardError,
     which says what is missing, and LinkError.
@@ -38,7 +39,9 @@ def run_rotation(path, boards, say, lost=()):
     if missing:
         # `node` is None if we do not know yet which board is at this port.
         with Link.to(cluster) as link:
-            rolling(link, [board for board in boards if board.node in (None, *missing)], say)
+            rolling(
+                link, [board for board in boards if board.node in (None, *missing)], on_progress
+            )
         cluster = Cluster.load(path)
         left = ", ".join(str(board.id) for board in cluster.without_newest_secret(NODE))
         if left:
@@ -61,10 +64,12 @@ def run_rotation(path, boards, say, lost=()):
             " this again"
         )
     if late:
-        say("another collector still has the old secret: 'raftnow flash' gives it the new one")
+        on_progress(
+            "another collector still has the old secret: 'raftnow flash' gives it the new one"
+        )
     cluster = cluster.with_next_secret()
     cluster.save(path)
-    _wait_for_all(cluster, say)
+    _wait_for_all(cluster, on_progress)
 
 
 def _give_up(cluster, lost):
@@ -88,7 +93,7 @@ def _give_up(cluster, lost):
                 board.secret_number = cluster.secret_number
 
 
-def _wait_for_all(cluster, say):
+def _wait_for_all(cluster, on_progress):
     """Wait until each board uses the new secret."""
     nodes = {board.id for board in cluster.boards if board.role == NODE}
     try:
@@ -97,10 +102,10 @@ def _wait_for_all(cluster, say):
             silent = nodes - link.client.nodes.keys()
     except LinkError:
         text = "all boards have the new secret. %s; then run 'raftnow status'"
-        say(text % _REACHED_AGAIN[cluster.link])
+        on_progress(text % _REACHED_AGAIN[cluster.link])
         return
     if silent:
         text = "nodes %s do not answer yet: they change to the new secret when they hear the others"
-        say(text % ", ".join(map(str, sorted(silent))))
+        on_progress(text % ", ".join(map(str, sorted(silent))))
     else:
-        say("all boards use the new secret now, and reject the old one")
+        on_progress("all boards use the new secret now, and reject the old one")

@@ -91,7 +91,7 @@ class SerialBoard:
         if self._is_stopped:
             return
         for soft_reset in _ATTEMPTS:
-            with self._talk(), contextlib.suppress(TransportError):
+            with self._translate_errors(), contextlib.suppress(TransportError):
                 if not soft_reset:
                     self._transport.serial.write(b"\x03")
                     time.sleep(_STOPPED_S)
@@ -116,14 +116,14 @@ class SerialBoard:
         """Run Python there; returns what it printed. A BoardError has the last line of what it
         raised, never the code."""
         self.stop()
-        with self._talk():
+        with self._translate_errors():
             return self._transport.exec(code).decode().replace("\r\n", "\n")
 
     def files(self, folder=""):
         """{absolute path: SHA-256 in hexadecimal digits} of all files."""
         self.stop()
         found = {}
-        with self._talk():
+        with self._translate_errors():
             for entry in self._transport.fs_listdir(folder or "/"):
                 path = folder + "/" + entry.name
                 found |= self.files(path) if entry.st_mode & 0x4000 else {path: self._digest(path)}
@@ -132,7 +132,7 @@ class SerialBoard:
     def read(self, path):
         """Bytes of a file."""
         self.stop()
-        with self._talk():
+        with self._translate_errors():
             data = bytes(self._transport.fs_readfile(path, _CHUNK))
             self._compare(path, data)
         return data
@@ -142,7 +142,7 @@ class SerialBoard:
         self.stop()
         fresh = path + ".new"
         try:
-            with self._talk():
+            with self._translate_errors():
                 self._transport.fs_writefile(fresh, data, _CHUNK)
                 self._compare(fresh, data)
         except BoardError:
@@ -159,7 +159,7 @@ class SerialBoard:
     def restart(self):
         """Reset the chip: the firmware starts anew."""
         self.stop()
-        with self._talk():
+        with self._translate_errors():
             self._transport.exec_raw_no_follow("import machine; machine.reset()")
         self._is_stopped = False
         self._unread = b""
@@ -219,7 +219,7 @@ class SerialBoard:
             raise BoardError(text % self.port)
 
     @contextlib.contextmanager
-    def _talk(self):
+    def _translate_errors(self):
         """Turn what goes wrong into a BoardError."""
         try:
             yield

@@ -12,7 +12,7 @@ from raftnow.tools.boards import BoardError
 LEADER_S = 20
 READ_S = 10
 BACK_S = 60  # a board must restart and catch up within this time
-HEARD_MS = 3000  # a board that works is heard more often than this
+REACHABLE_MS = 3000  # a board that works is heard more often than this
 
 
 class AtPort:
@@ -29,8 +29,9 @@ class AtPort:
         return self.node
 
 
-def rolling(link: Link, boards, say):
-    """Update `boards` of the running cluster behind `link`. `say(text)` is called at each step.
+def rolling(link: Link, boards, on_progress):
+    """Update `boards` of the running cluster behind `link`. `on_progress(text)` is called at each
+    step.
 
     Each board has `node`: its id, 0 for a collector, None if it is not known yet. Its `install()`
     installs the firmware, restarts the board, and returns its id. Raises BoardError if a board does
@@ -47,19 +48,19 @@ def rolling(link: Link, boards, say):
         if board.node == leader:
             able += [node for node in voters if node != leader]
         if board.node in (leader, None) and leader not in done and able:
-            say("node %d takes over from node %d" % (able[0], leader))
+            on_progress("node %d takes over from node %d" % (able[0], leader))
             link.transfer(able[0], LEADER_S)
         boots = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()
         waiting.remove(board)
         if not node:
-            say("the collector restarts")
+            on_progress("the collector restarts")
             link.wait_leader(BACK_S)
             continue
-        say("node %d restarts" % node)
+        on_progress("node %d restarts" % node)
         _wait_for(link, node, boots.get(node), committed)
-        say("node %d is back, and has all that was committed" % node)
+        on_progress("node %d is back, and has all that was committed" % node)
         done.append(node)
 
 
@@ -69,7 +70,9 @@ def _check(link, voters):
     def silent():
         now_ms = link.now_ms()
         boards = link.client.nodes
-        return [n for n in voters if n not in boards or now_ms - boards[n].heard_ms > HEARD_MS]
+        return [
+            n for n in voters if n not in boards or now_ms - boards[n].last_seen_ms > REACHABLE_MS
+        ]
 
     if not link.run(lambda: not silent(), READ_S):
         text = "node %d is silent, and the others must restart: switch it on, or remove it first"

@@ -9,11 +9,11 @@ import typer
 from raftnow.firmware.admin import ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client.apps import AppStatus, complaint_texts
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
 from raftnow.tools.boards.apps import load
 from raftnow.tools.boards.apps import push as send
-from raftnow.tools.boards.patch import look as look_at_firmware
+from raftnow.tools.boards.patch import read_running as look_at_firmware
 from raftnow.tools.cli.common import ClusterFile, Json, connect, fail, progress
 
 group = typer.Typer()
@@ -33,15 +33,15 @@ def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = Fals
     if context.invoked_subcommand is not None:
         return
     with connect(cluster) as link:
-        found = look(link, link.present())
+        found = read_running(link, link.present())
     if as_json:
         nodes = {
             node: told and {"app": told.name, "since_s": told.since_s, "error": told.complaint}
             for node, told in found.items()
         }
-        say(json.dumps(nodes))
+        echo(json.dumps(nodes))
     else:
-        say("\n".join(lines(found)))
+        echo("\n".join(lines(found)))
 
 
 @commands.command()
@@ -67,7 +67,7 @@ def back(cluster: ClusterFile = ""):
     """Go back to the previous app. Run it again to undo that."""
     with connect(cluster) as link:
         members = link.present()
-        found = look(link, members)
+        found = read_running(link, members)
         told = found[link.wait_leader(ANSWER_S)]
         if told is None or told.before == told.shall_run:
             fail("there is no previous app: use 'raftnow app push' to run another one")
@@ -86,14 +86,14 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
     link.admin_request(ADMIN_RUN, number, ANSWER_S)
     for _ in range(LOOKS):
         link.run(lambda: False, FAILS_S)
-        found = look(link, members)
+        found = read_running(link, members)
         if _runs_another_app(link, found, number):
             _fail_as_replaced(found, number)
         is_well = all((report := found[node]) and report.runs == number for node in expected)
         is_well = is_well and not any(told and told.error for told in found.values())
         if is_well:
             break
-    say("\n".join(lines(found)))
+    echo("\n".join(lines(found)))
     raise typer.Exit(0 if is_well else 1)
 
 
@@ -116,11 +116,11 @@ def _fail_as_replaced(found: dict[int, AppStatus | None], number: int) -> None:
     }
     if not any(errors.values()):
         fail("the nodes run another app, and report no error of this one: try again")
-    say("\n".join(complaint_texts(errors)))
+    echo("\n".join(complaint_texts(errors)))
     fail("it fails on most nodes, so all nodes went back to the previous app")
 
 
-def look(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
+def read_running(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
     """{id: which app the node runs, and its errors}; None if the node does not answer."""
     readings = [link.client.read(node, link.now_ms(), STALE, APP_STATUS) for node in members]
     link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)

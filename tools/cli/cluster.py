@@ -9,8 +9,8 @@ import typer
 from raftnow.firmware.admin import ADMIN_MOVE, ADMIN_REMOVE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.host_ui.client.printing import say
-from raftnow.tools.boards.reporter import Talk
+from raftnow.host_ui.client.printing import echo
+from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import (
     ClusterFile,
     Json,
@@ -35,11 +35,11 @@ def status(cluster: ClusterFile = "", as_json: Json = False):
     The exit code is 0 if all is well, 3 if the cluster works but something
     is wrong, and 1 if no value can be changed now.
     """
-    from raftnow.tools.boards import status as looks
+    from raftnow.tools.boards import status as cluster_status
 
-    found = looks.look(Cluster.load(cluster))
-    say(json.dumps(found) if as_json else "\n".join(looks.lines(found)))
-    raise typer.Exit(looks.EXIT_CODES[found["state"]])
+    found = cluster_status.collect(Cluster.load(cluster))
+    echo(json.dumps(found) if as_json else "\n".join(cluster_status.lines(found)))
+    raise typer.Exit(cluster_status.EXIT_CODES[found["state"]])
 
 
 @group.command()
@@ -52,7 +52,7 @@ def radio(
     from raftnow.tools.boards import radio as radios
 
     found = radios.listen(Cluster.load(cluster), seconds)
-    say(json.dumps(found) if as_json else "\n".join(radios.lines(found)))
+    echo(json.dumps(found) if as_json else "\n".join(radios.lines(found)))
 
 
 @group.command()
@@ -63,7 +63,7 @@ def transfer(node: NodeId, cluster: ClusterFile = ""):
             link.transfer(node, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
-    say("node %d leads" % node)
+    echo("node %d leads" % node)
 
 
 def send_admin_request(what, about, cluster):
@@ -73,7 +73,7 @@ def send_admin_request(what, about, cluster):
             link.admin_request(what, about, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
-    say("the leader begins to %s" % ADMIN_TEXTS[what])
+    echo("the leader begins to %s" % ADMIN_TEXTS[what])
 
 
 @members.command()
@@ -110,7 +110,7 @@ def recover(
         progress(text)
     chosen = ports.choose(port, False, cluster)[0]
     question = "Are the others gone for good, and should node %d go on without them?"
-    Talk(yes).confirm(question % found.goes_on[0])
+    ConsoleReporter(yes).confirm(question % found.goes_on[0])
     with serial.SerialBoard(chosen.name) as board:
         fresh = recovery.recover(loaded, cluster, found, board)
     progress("node %d leads generation %d of the cluster" % (found.goes_on[0], fresh.generation))
@@ -137,10 +137,10 @@ def rotate_secret(
 
     loaded = Cluster.load(cluster)
     chosen = ports.choose(port, True, cluster)
-    with Talk() as talk:
-        run = module.Flash(cluster, talk)
+    with ConsoleReporter() as reporter:
+        run = module.Flash(cluster, reporter)
         boards = [AtPort(port, loaded, run) for port in chosen]
-        run_rotation(cluster, boards, lambda text: talk.say(loaded.name, text), lost or ())
+        run_rotation(cluster, boards, lambda text: reporter.info(loaded.name, text), lost or ())
 
 
 @members.command()
@@ -158,9 +158,9 @@ def destroy(
 
     name = Cluster.load(cluster).name
     chosen = [] if lost and not port else ports.choose(port, want_all=True)
-    with Talk(yes) as talk:
-        talk.confirm("Delete cluster %s, and all its data on %d boards?" % (name, len(chosen)))
-        left = module.destroy(cluster, talk, chosen)
+    with ConsoleReporter(yes) as reporter:
+        reporter.confirm("Delete cluster %s, and all its data on %d boards?" % (name, len(chosen)))
+        left = module.destroy(cluster, reporter, chosen)
     if left and lost:
         pathlib.Path(cluster).unlink()
     elif left:

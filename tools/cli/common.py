@@ -10,7 +10,7 @@ import typer
 
 from raftnow.host_ui.client.cluster import PATH, Cluster
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
@@ -53,12 +53,12 @@ Yes = Annotated[bool, typer.Option("--yes", help="Do not ask questions: yes to a
 
 def fail(why: object) -> NoReturn:
     """Print an error, which says what to do, and end with exit code 1."""
-    say("raftnow: %s" % why, sys.stderr)
+    echo("raftnow: %s" % why, sys.stderr)
     sys.exit(1)
 
 
 def progress(text: str) -> None:
-    say(text, sys.stderr)
+    echo(text, sys.stderr)
 
 
 def has_screen() -> bool:

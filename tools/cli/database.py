@@ -8,11 +8,11 @@ import typer
 
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.database import place_text, read_place, read_values, value_text
-from raftnow.host_ui.client.printing import printable, say
+from raftnow.host_ui.client.printing import echo, printable
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import backup as backups
 from raftnow.tools.boards import table
-from raftnow.tools.boards.reporter import Talk
+from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Json, Yes, connect, fail, progress
 
 group = typer.Typer()
@@ -64,7 +64,7 @@ def get(
             | ({"value": values.get(wanted)} if place else {"values": values})
             for node_id, (applied, values) in held.items()
         }
-        say(json.dumps({"leader": leader, "nodes": nodes}))
+        echo(json.dumps({"leader": leader, "nodes": nodes}))
         return
     columns = [values for _, values in held.values()]
     if wanted is not None and not any(wanted in column for column in columns):
@@ -74,7 +74,7 @@ def get(
     for one in places:
         values = [value_text(column[one]) if one in column else "-" for column in columns]
         rows.append([printable(str(one)), *values])
-    say("\n".join(table(rows)))
+    echo("\n".join(table(rows)))
 
 
 @group.command(name="set", context_settings=NUMBERS)
@@ -120,7 +120,7 @@ def change(cluster, what, place, *texts):
             command = link.ask(what, None, place, values, ANSWER_S)
         except ValueError as error:
             fail(error)
-    say(command.text)
+    echo(command.text)
     if values and isinstance(values[-1], str) and texts[-1].lstrip("+-").isdigit():
         text = "%s holds a text, so the new value is a text, too: for a number, delete it first"
         progress(text % place_text(place))
@@ -160,7 +160,7 @@ def restore(
             progress(text)
         if len(changes) > SHOWN:
             progress("... and %d more" % (len(changes) - SHOWN))
-        Talk(yes).confirm("Make these changes?")
+        ConsoleReporter(yes).confirm("Make these changes?")
         with typer.progressbar(length=len(changes), file=sys.stderr) as bar:
             backups.restore(link, wanted, lambda: bar.update(1))
     progress("restored: the database has the values of the backup")

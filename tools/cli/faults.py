@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from raftnow.host_ui.client.faults import KINDS, POWER, FaultError, FaultInjector, parse
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.tools.cli.common import ClusterFile, connect, fail
 
@@ -50,9 +50,9 @@ def fault(
         except FaultError as error:
             fail(error)
         if wanted.kind in POWER:
-            say("%s: %s" % (wanted, KINDS[wanted.kind][0]))
+            echo("%s: %s" % (wanted, KINDS[wanted.kind][0]))
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
     for command in commands:
         is_one_of_several = len(commands) > 1 and command.fault is None  # faults name their node
-        say("%s: %s" % (command.words, command.text) if is_one_of_several else command.text)
+        echo("%s: %s" % (command.words, command.text) if is_one_of_several else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)

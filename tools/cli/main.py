@@ -13,7 +13,7 @@ from typer.core import TyperGroup
 
 import raftnow
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 
 # `raftnow` without a command shows these examples.
 FIRST = {
@@ -98,8 +98,8 @@ app = typer.Typer(
 @app.callback(invoke_without_command=True)
 def first(context: typer.Context):
     if context.invoked_subcommand is None:
-        say("\n".join("%-28s %s" % pair for pair in FIRST.items()))
-        say("\n'raftnow --help' lists all commands. 'raftnow set --help' explains one of them.")
+        echo("\n".join("%-28s %s" % pair for pair in FIRST.items()))
+        echo("\n'raftnow --help' lists all commands. 'raftnow set --help' explains one of them.")
 
 
 def show_version() -> None:
@@ -107,7 +107,7 @@ def show_version() -> None:
     from raftnow.raft import wire
 
     text = "raftnow %s: radio protocol %d, collector protocol %d"
-    say(text % (raftnow.__version__, wire.VERSION, protocol.VERSION))
+    echo(text % (raftnow.__version__, wire.VERSION, protocol.VERSION))
 
 
 def main() -> None:

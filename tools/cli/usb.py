@@ -8,7 +8,7 @@ import typer
 from raftnow.collector.protocol import PORT
 from raftnow.host_ui.client.cluster import PATH, Cluster
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.watch import quietly
 from raftnow.tools.cli.common import (
     All,
@@ -54,7 +54,7 @@ def flash(
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import firmware, ports, provision
-    from raftnow.tools.boards.reporter import Talk
+    from raftnow.tools.boards.reporter import ConsoleReporter
 
     if dry_run:
         if app:
@@ -64,8 +64,8 @@ def flash(
             progress(line)
         return
     chosen = ports.choose(port, every)
-    with Talk(yes) as talk:
-        run = module.Flash(cluster, talk, image, role, app)
+    with ConsoleReporter(yes) as reporter:
+        run = module.Flash(cluster, reporter, image, role, app)
         ok = run.run(chosen)
     if ok and app and 0 in [board.id for board in Cluster.load(cluster).boards]:  # a collector
         text = "if the cluster has an app from 'raftnow app push', it still runs that one:"
@@ -98,14 +98,14 @@ def update(
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
     from raftnow.tools.boards import update as updates
-    from raftnow.tools.boards.reporter import Talk
+    from raftnow.tools.boards.reporter import ConsoleReporter
 
     loaded = Cluster.load(cluster)
     chosen = ports.choose(port, every, cluster)
-    with Talk() as talk, Link.to(loaded) as link:
-        run = module.Flash(cluster, talk, image)
+    with ConsoleReporter() as reporter, Link.to(loaded) as link:
+        run = module.Flash(cluster, reporter, image)
         boards = [updates.AtPort(port, loaded, run) for port in chosen]
-        updates.rolling(link, boards, lambda text: talk.say(loaded.name, text))
+        updates.rolling(link, boards, lambda text: reporter.info(loaded.name, text))
 
 
 @group.command()
@@ -120,9 +120,9 @@ def logs(port: Ports = None, every: All = False, cluster: ClusterFile = ""):
     progress("the boards restart now, one after another, so that the cluster keeps working")
     for board in chosen:
         found = provision.logs(board.name)
-        say("== %s: %s" % (board.name, "" if found else "this board has never crashed"))
+        echo("== %s: %s" % (board.name, "" if found else "this board has never crashed"))
         for text in found.values():
-            say(text)
+            echo(text)
 
 
 @group.command()
@@ -141,7 +141,7 @@ def measure(port: Ports = None):
     if len(names) > 1:
         report["%s to %s" % tuple(names[:2])] = measuring.listen(*names[:2])
     for name, figures in report.items():
-        say("%s\n%s" % (name, "\n".join("  %s: %s" % pair for pair in figures.items())))
+        echo("%s\n%s" % (name, "\n".join("  %s: %s" % pair for pair in figures.items())))
     path = measuring.save(report)
     progress("please send us the file %s: it contains no secret, password, name or data" % path)
 

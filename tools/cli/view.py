@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.watch import invariant_report, line, quietly
 from raftnow.host_ui.watch import watch as show
 from raftnow.tools.build import ROOT
@@ -170,7 +170,7 @@ def replay(
     history = load_history(file)
     with quietly():
         for event in history.events:
-            say(line(event, history.first_ms))
+            echo(line(event, history.first_ms))
 
 
 @group.command()
@@ -182,7 +182,7 @@ def check(file: Recording):
     from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
-    say("\n".join(invariant_report(history)))
+    echo("\n".join(invariant_report(history)))
     raise typer.Exit(history.model.alarms > 0)
 
 
@@ -197,7 +197,7 @@ def lesson(
     from raftnow.tools.sim.scenario import ScenarioError
 
     if name not in LESSONS and not os.path.isfile(name):
-        say("\n".join("%-16s %s" % pair for pair in LESSONS.items()))
+        echo("\n".join("%-16s %s" % pair for pair in LESSONS.items()))
         if name:
             fail("there is no lesson %s, and no file of that name: choose one of these" % name)
         raise typer.Exit()
@@ -222,9 +222,9 @@ def play(
 
     try:
         if not name:
-            say(scenario.manual())
+            echo(scenario.manual())
             return
-        say(scenario.Scenario(scenario.found(name)).played().removesuffix("\n"))
+        echo(scenario.Scenario(scenario.found(name)).played().removesuffix("\n"))
     except scenario.ScenarioError as error:
         fail(str(error))
     except (OSError, UnicodeDecodeError) as error:

@@ -16,10 +16,10 @@ class AppOutput:
         self._said: list[tuple[int, str]] = []  # (node, line) that are not shown yet
         self._due_s = 0.0
 
-    def say(self, node: int, text: str) -> None:
+    def add(self, node: int, text: str) -> None:
         self._said.append((node, text))
 
-    def turn(self, now_s: float) -> None:
+    def step(self, now_s: float) -> None:
         """Show what is due."""
         if not self._said:
             self._due_s = now_s + TELL_S

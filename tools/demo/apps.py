@@ -14,12 +14,12 @@ from traceback import walk_tb
 from raftnow.firmware.apps.runner import BLOCKED, Platform, Run, Runner
 from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset, Unstoppable
 
-TURN_MS = 10  # an app runs this often, as in firmware.node
+STEP_MS = 10  # an app runs this often, as in firmware.node
 _ROUNDS = 8  # the asyncio loop runs at most so many times in a turn
 
 
 class Loop(asyncio.BaseEventLoop):
-    """An asyncio loop with the clock `now_s()`. It never waits: `turn` does what is due."""
+    """An asyncio loop with the clock `now_s()`. It never waits: `step` does what is due."""
 
     def __init__(self, now_s: Callable[[], float]):
         super().__init__()
@@ -39,7 +39,7 @@ class Loop(asyncio.BaseEventLoop):
     def _write_to_self(self):
         pass
 
-    def turn(self) -> None:
+    def step(self) -> None:
         outer = asyncio._get_running_loop()  # in a browser, all of this runs inside a loop
         asyncio._set_running_loop(None)
         try:
@@ -84,7 +84,7 @@ class SimulatedPlatform(Platform):
         if self.chip is not None:
             self.chip.touched(pin)
 
-    def turn(self, own: dict[str, bytes]) -> None:
+    def step(self, own: dict[str, bytes]) -> None:
         """Run the app for a moment: the one that came by radio, or else the node's `own`,
         {module: source}, whose first module has `main`."""
         runner = self._current_runner(own)
@@ -133,7 +133,7 @@ class SimulatedPlatform(Platform):
         with self._counting_lines():
             try:
                 run.cluster.call_back()
-                self._loop.turn()
+                self._loop.step()
             except BaseException as error:  # from a callback, or from the handler of a pin or timer
                 run.fail(error, self.classify(error))
         if self._chip.interrupts:
@@ -142,7 +142,7 @@ class SimulatedPlatform(Platform):
     @contextlib.contextmanager
     def _counting_lines(self):
         before = sys.gettrace()
-        self._chip.begin_turn(self._modules.names)
+        self._chip.begin_step(self._modules.names)
         try:
             yield
         finally:
@@ -189,7 +189,7 @@ class SimulatedPlatform(Platform):
         # never does, so they are unwound now, on a halted chip.
         self._chip.halted = GeneratorExit
         with self._counting_lines(), contextlib.suppress(BaseException):
-            self._loop.turn()
+            self._loop.step()
         self._loop.close()
         self.chip = None
         return True
@@ -213,7 +213,7 @@ class SimulatedPlatform(Platform):
         return frames
 
     def say(self, text: str) -> None:
-        self._node.world.say(self._node.id, text)
+        self._node.world.on_output(self._node.id, text)
 
     def rtc_memory(self, *data: bytes):
         node = self._node

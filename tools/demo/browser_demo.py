@@ -1,6 +1,6 @@
 """The demo in a browser: nodes, collector and viewer in one thread, without sockets.
 
-host_ui/web_ui/worker.js loads AES first (browser_aes.py), and then calls `BrowserDemo.turn` again
+host_ui/web_ui/worker.js loads AES first (browser_aes.py), and then calls `BrowserDemo.step` again
 and again.
 """
 
@@ -15,7 +15,7 @@ from raftnow.host_ui.model.timeline import History, Live
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.app_output import AppOutput
-from raftnow.tools.demo.apps import TURN_MS
+from raftnow.tools.demo.apps import STEP_MS
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.world import LiveWorld
 
@@ -54,7 +54,7 @@ class BrowserDemo:
         self._printed: list[str] = []
         self.cluster = Cluster.create("demo", range(1, NODES + 1), faults=True)
         self._output = AppOutput(self.cluster.nodes, self._printed.append)
-        self.world = LiveWorld(self.cluster, SEED, self._output.say)
+        self.world = LiveWorld(self.cluster, SEED, self._output.add)
         cable: list[End] = []
         self._collector = SimulatedCollector(self.cluster, self.world, End(cable))
         title, secret = self.cluster.title, self.cluster.secret
@@ -69,13 +69,13 @@ class BrowserDemo:
         examples = {name: (folder / (name + ".py")).read_text("utf-8") for name in EXAMPLES}
         return json.dumps({"name": "", "lessons": LESSONS, "examples": examples})
 
-    def turn(self) -> str:
+    def step(self) -> str:
         """Let time pass; returns the state of the nodes as JSON, or "" if it is too early for
         that."""
         now_s = time.monotonic()
-        self.world.go_on(now_s)
-        self._collector.turn(now_s)
-        self._output.turn(now_s)
+        self.world.advance(now_s)
+        self._collector.advance(now_s)
+        self._output.step(now_s)
         self._live.follow(self._link, self._link.now_ms())
         self._link.client.finished()  # empties the list; the web UI looks at its commands itself
         if now_s < self._refresh_s:
@@ -90,7 +90,7 @@ class BrowserDemo:
         name, *how = json.loads(command)
         if name == "run":
             self.world.own_app = {}
-            self.world.run(2 * TURN_MS)  # so that the same app starts again
+            self.world.run(2 * STEP_MS)  # so that the same app starts again
             self.world.own_app = {"app": how[0].encode()}
         else:
             self._presenter.execute((name, *how))

@@ -14,7 +14,14 @@ from raftnow.tools.demo.world import LiveWorld
 _RSSI = -50  # dBm: the nodes lie around the collector
 _TICKS_MAX = 0x3FFFFFFF
 _WAITING_MAX = 1000  # frames that wait until the collector runs again
-_ACTIONS = ("kill", "start", "turn", "part", "heal", "run_at")  # methods of LiveWorld for people
+_ACTIONS = (
+    "kill",
+    "start",
+    "set_input",
+    "part",
+    "heal",
+    "run_at",
+)  # methods of LiveWorld for people
 
 
 class Radio:
@@ -27,13 +34,13 @@ class Radio:
         self.ticks_ms = 0  # when the frame arrived, on the world's clock
         self._world = world
         self._waiting: deque = deque(maxlen=_WAITING_MAX)
-        world.hear = self._hear
+        world.on_transmit = self._receive
 
     @property
     def channel(self):
         return next(iter(self._world.nodes.values())).channel
 
-    def _hear(self, node, frame):
+    def _receive(self, node, frame):
         self._waiting.append((int(self._world.now_ms) & _TICKS_MAX, node.mac, frame))
 
     def receive(self):
@@ -61,7 +68,7 @@ class SimulatedCollector(Collector):
         self._shown: tuple[dict, float] | None = None  # the nodes and the speed, as last sent
         self._show_at_s = 0.0
 
-    def turn(self, now_s: float) -> None:
+    def advance(self, now_s: float) -> None:
         """Do what is due. `now_s`: the caller's clock, as that of the world may stand still."""
         self.step(int(self._world.now_ms))
         nodes, speed = self._world.parts(), self._world.speed

@@ -16,13 +16,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raftnow.host_ui.client.cluster import BoardEntry, Cluster
-from raftnow.host_ui.client.printing import say
+from raftnow.host_ui.client.printing import echo
 from raftnow.tools.demo.app_output import AppOutput
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running
 from raftnow.tools.demo.world import LiveWorld
 
-TURN_S = 0.005
+STEP_S = 0.005
 
 
 def bound(port: int) -> socket.socket:
@@ -54,7 +54,7 @@ class Demo:
         app: dict[str, bytes] | None = None,
         seed: int | None = None,
         file: Path = CLUSTER_FILE,
-        tell: Callable[[str], object] = lambda text: say(text, sys.stderr),
+        tell: Callable[[str], object] = lambda text: echo(text, sys.stderr),
         special: dict | None = None,
         **settings,
     ):
@@ -66,7 +66,7 @@ class Demo:
             "demo", range(1, nodes + 1), port=port, faults=True, **settings
         )
         self._output = AppOutput(self.cluster.nodes, tell)
-        self.world = LiveWorld(self.cluster, seed, self._output.say, special)
+        self.world = LiveWorld(self.cluster, seed, self._output.add, special)
         self.world.own_app = app or {}
         for node_id, node in self.world.nodes.items():
             self.cluster.boards.append(BoardEntry(node.mac.hex(), "node", node_id, is_ready=True))
@@ -87,11 +87,11 @@ class Demo:
 
     def _live(self):
         while not self._ended.is_set():
-            self._turn(time.monotonic())
+            self._step(time.monotonic())
             with contextlib.suppress(OSError):  # on Windows, if a host has closed its socket
-                select.select([self._udp], [], [], TURN_S)
+                select.select([self._udp], [], [], STEP_S)
 
-    def _turn(self, now_s: float) -> None:
-        self.world.go_on(now_s)
-        self._collector.turn(now_s)
-        self._output.turn(now_s)
+    def _step(self, now_s: float) -> None:
+        self.world.advance(now_s)
+        self._collector.advance(now_s)
+        self._output.step(now_s)

@@ -25,8 +25,8 @@ FAKES = Path(__file__).parent / "fakes"
 RTC_BYTES = 2050
 # An app that computes for longer without a pause is stopped. A chip runs about 100 lines in a
 # ms.
-TURN_MAX_MS = 1000
-LINES_MAX = 100 * TURN_MAX_MS
+STEP_MAX_MS = 1000
+LINES_MAX = 100 * STEP_MAX_MS
 FREE_HEAP = 100_000
 # CPython's modules that a board has, too. None of them can open files or the network.
 SAME = """
@@ -127,7 +127,7 @@ class FakeChip:
 
     def sleep_us(self, us: int) -> None:
         """Stop the whole board for this time."""
-        limit_us = 1000 * TURN_MAX_MS * (self.interrupts + 1)
+        limit_us = 1000 * STEP_MAX_MS * (self.interrupts + 1)
         self.held_us += max(0, us)
         if self.held_us > limit_us:
             self.held_us = limit_us
@@ -135,7 +135,7 @@ class FakeChip:
 
     # The counterpart of firmware.apps.stopper. It counts lines, as time stands still in a turn.
 
-    def begin_turn(self, app_files: set[str]) -> None:
+    def begin_step(self, app_files: set[str]) -> None:
         """Start to count the lines that run in these files, until the caller's sys.settrace."""
         self._app_files = app_files
         self.held_us = self.interrupts = self._lines = 0
@@ -172,9 +172,11 @@ class FakeChip:
 
 class Modules:
     """The modules that an app can import: its own, {name: source}, and those of a board.
-    `say(text)` is called with what it prints."""
+    `on_output(text)` is called with what it prints."""
 
-    def __init__(self, chip: FakeChip, sources: dict[str, bytes], say: Callable[[str], object]):
+    def __init__(
+        self, chip: FakeChip, sources: dict[str, bytes], on_output: Callable[[str], object]
+    ):
         self.names = {name + ".py" for name in sources}
         self._sources = sources
         self._builtins = vars(builtins) | {
@@ -183,7 +185,7 @@ class Modules:
             "open": _no_files,
             _CHECKPOINT: chip.checkpoint,
         }
-        self._say = say
+        self._on_output = on_output
         clock = _module(
             "utime",
             ticks_us=chip.ticks_us,
@@ -241,7 +243,7 @@ class Modules:
         return module
 
     def _print(self, *values, sep=" ", end="\n", **options):
-        self._say(sep.join(map(str, values)))
+        self._on_output(sep.join(map(str, values)))
 
 
 def _compile_app(source: bytes, file: str) -> CodeType:

@@ -1,7 +1,7 @@
 """A simulated cluster for the demo: without checks, and a node that fails restarts.
 
     world = LiveWorld(cluster)
-    world.go_on(time.monotonic())      # call this again and again: its clock follows yours
+    world.advance(time.monotonic())      # call this again and again: its clock follows yours
 
 It also runs in a browser, so it has no threads, sockets or files.
 """
@@ -14,7 +14,7 @@ from random import Random
 from raftnow.firmware.health.crashes import Crashes
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.tools.demo.apps import TURN_MS, SimulatedPlatform
+from raftnow.tools.demo.apps import STEP_MS, SimulatedPlatform
 from raftnow.tools.demo.fake_chip import RTC_BYTES
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
@@ -53,7 +53,7 @@ class LiveNode(SimulatedNode):
             driver.gateway.turn(driver.replica.now_ms())
         if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
             self.crashes.forget()
-        self.apps.turn(self.world.own_app)
+        self.apps.step(self.world.own_app)
 
     def power_off(self):
         self.apps.power_off()
@@ -95,14 +95,14 @@ class AppWorld(World):
     """A World whose nodes run their apps and the MQTT gateway.
 
     Args:
-        say: Called as `say(node id, text)` with what apps print, and with errors.
+        say: Called as `on_output(node id, text)` with what apps print, and with errors.
         arguments, options: Those of World.
     """
 
     nodes: dict[int, LiveNode]
 
-    def __init__(self, say: Callable[[int, str], object], *arguments, **options):
-        self.say = say
+    def __init__(self, on_output: Callable[[int, str], object], *arguments, **options):
+        self.on_output = on_output
         self._returns: dict[int, int] = {}  # node without power -> when it gets power again, us
         self._rebooting: set[int] = set()  # nodes that restart or sleep: they have power
         # The app of all nodes until one comes by radio: {module: source}, first the one with
@@ -115,7 +115,7 @@ class AppWorld(World):
         return LiveNode
 
     def _run_apps(self, _=None):
-        self.at(self.now_us + 1000 * TURN_MS, self._run_apps, None)
+        self.at(self.now_us + 1000 * STEP_MS, self._run_apps, None)
         for node in list(self.nodes.values()):
             if node.alive and node.busy_until_us <= self.now_us:
                 node.wake_up(self.now_us)
@@ -144,7 +144,7 @@ class AppWorld(World):
         self.restart(me)
 
     def reset(self, me: int, why: str = "") -> None:
-        self.say(me, "restarts " + why)
+        self.on_output(me, "restarts " + why)
         self.sleep(me, 0)
 
     def reset_after_crash(self, me: int, why: str) -> None:
@@ -171,9 +171,9 @@ class LiveWorld(AppWorld):
     """The nodes of `cluster`. In one real second, `speed` seconds pass for them; 0: time stands
     still.
 
-    `seed`: with the same number, the nodes lead in the same order each time. `say(node, text)` is
-    called with what apps print, and with errors. `special`: {id: (class, settings)} of nodes
-    that are different from the others."""
+    `seed`: with the same number, the nodes lead in the same order each time. `on_output(node,
+    text)` is called with what apps print, and with errors. `special`: {id: (class, settings)} of
+    nodes that are different from the others."""
 
     checks_class = Unchecked
 
@@ -181,7 +181,7 @@ class LiveWorld(AppWorld):
         self,
         cluster: Cluster,
         seed: int | None = None,
-        say: Callable[[int, str], object] = print,
+        on_output: Callable[[int, str], object] = print,
         special: dict[int, tuple[type[LiveNode], dict]] | None = None,
     ):
         settings = cluster.node_config(cluster.nodes[0])
@@ -189,13 +189,13 @@ class LiveWorld(AppWorld):
             del settings[name]
         self._special = special or {}
         self.speed = 1.0
-        self._followed_s: float | None = None  # the caller's clock at the last call of go_on()
+        self._followed_s: float | None = None  # the caller's clock at the last call of advance()
         self._turns: dict[tuple[int, int], object] = {}  # (node, pin) -> mark of the last change
-        self.hear: Callable[[SimulatedNode, bytes], object] = lambda node, frame: None
+        self.on_transmit: Callable[[SimulatedNode, bytes], object] = lambda node, frame: None
         # With a seed, all nodes start at once, so that only their random ranges decide who leads.
         spread_ms = BOOT_SPREAD_MS if seed is None else 0
         any_seed = Random().getrandbits(30) if seed is None else seed
-        super().__init__(say, any_seed, len(cluster.nodes), spread_ms, settings=settings)
+        super().__init__(on_output, any_seed, len(cluster.nodes), spread_ms, settings=settings)
         self.sent = deque(maxlen=1)  # here, no attacker needs old frames
         self.air.station(OUTSIDER, cluster.channel)
         for node, random_range in zip(
@@ -212,7 +212,7 @@ class LiveWorld(AppWorld):
 
     # Time
 
-    def go_on(self, now_s: float) -> None:
+    def advance(self, now_s: float) -> None:
         """Let the time pass that has passed since the last call, but at most STEP_MAX_MS."""
         if self._followed_s is not None:
             passed_ms = min(1000 * (now_s - self._followed_s), STEP_MAX_MS)
@@ -228,7 +228,7 @@ class LiveWorld(AppWorld):
             for me, node in self.nodes.items()
         }
 
-    def turn(self, me: int, pin: int, value: float) -> None:
+    def set_input(self, me: int, pin: int, value: float) -> None:
         """Press a button (1), release it (0), or move a slider."""
         self._turns[me, pin] = turn = object()
         node = self.nodes[me]
@@ -268,5 +268,5 @@ class LiveWorld(AppWorld):
         self.air.station(OUTSIDER, node.channel)  # the collector changes to the same channel
 
     def _on_air(self, node, frame):
-        self.hear(node, frame)
+        self.on_transmit(node, frame)
         super()._on_air(node, frame)

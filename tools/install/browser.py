@@ -39,14 +39,14 @@ def _fetched(start, kind):
     return images.Image(kind, data.to_bytes(), name)
 
 
-class Talk:
-    """Shows on the page what tools.boards.reporter.Talk shows in a terminal."""
+class BrowserReporter:
+    """Shows on the page what tools.boards.reporter.ConsoleReporter shows in a terminal."""
 
     last = ""  # the last text
 
-    def say(self, port, text):
+    def info(self, port, text):
         self.last = text
-        page.say(text)
+        page.info(text)
 
     def progress(self, port, done, of):
         page.progress(done, of)
@@ -90,9 +90,9 @@ class Installer:
             _keep(cluster)
             APP_FILE.write_text(source)
             app = APP_FILE if source.strip() else None
-            talk = Talk()
-            if not Flash(FILE, talk, None, role, app).run([Port(webserial.NAME)]):
-                raise BoardError(talk.last)
+            reporter = BrowserReporter()
+            if not Flash(FILE, reporter, None, role, app).run([Port(webserial.NAME)]):
+                raise BoardError(reporter.last)
 
         return _told(run)
 

@@ -58,7 +58,7 @@ navigator.serial?.addEventListener("connect", ({ target }) => {
 const page = {
   port,
   usb: () => [device?.getInfo().usbVendorId, device?.getInfo().usbProductId],
-  say: (text) => $("log").append(make("li", { textContent: text })),
+  info: (text) => $("log").append(make("li", { textContent: text })),
   progress: (value, max) => set($("written"), { max, value }),
   confirm: async (question) => confirm(question),
   load: async (name) => {

@@ -201,7 +201,7 @@ def fuzz(
                 break
             if time.perf_counter() - told_s >= _PROGRESS_S:
                 told_s = time.perf_counter()
-                _say("%d of %d runs, no violation" % (len(results), runs))
+                _print_progress("%d of %d runs, no violation" % (len(results), runs))
     sums = {name: round(sum(result[name] for result in results), 3) for name in _SUMS}
     present = {
         kind: round(sum(result[kind] > 0 for result in results) / len(results), 3) for kind in KINDS
@@ -224,16 +224,20 @@ def fuzz(
     }
     if rare:
         told["rare"] = rare
-        _say("these events happened in too few runs to be tested: " + ", ".join(rare))
+        _print_progress("these events happened in too few runs to be tested: " + ", ".join(rare))
     if not result["ok"]:
         violation = result["violation"]
         told |= {"seed": result["seed"], "violation": violation, "replay": violation["replay"]}
-        _say("broken: %(property)s, at %(at_ms).3f ms: %(facts)s" % violation)
-        _say("to run it again: %(replay)s" % violation)
-        _say("to see it: add '--record run.raftlog', then run 'raftnow replay run.raftlog'")
-        _say("to get a short scenario: " + _SHRINK % (result["seed"], result["nodes"], seconds))
+        _print_progress("broken: %(property)s, at %(at_ms).3f ms: %(facts)s" % violation)
+        _print_progress("to run it again: %(replay)s" % violation)
+        _print_progress(
+            "to see it: add '--record run.raftlog', then run 'raftnow replay run.raftlog'"
+        )
+        _print_progress(
+            "to get a short scenario: " + _SHRINK % (result["seed"], result["nodes"], seconds)
+        )
     return told
 
 
-def _say(text):
+def _print_progress(text):
     print(text, file=sys.stderr, flush=True)

@@ -121,7 +121,7 @@ class Endurance:
         def answer(frame):
             finder.on_frame(frame, len(frame), int(world.now_ms))
 
-        world.hear_all(hear)
+        world.add_listener(hear)
         while world.now_ms < end_ms:
             world.run_until(finder.tick(int(world.now_ms)))
 

@@ -96,7 +96,7 @@ class Broker:
         assert self.connection is not None, "no gateway is connected"
         return self.connection
 
-    def say(self, topic, text):
+    def publish_to_client(self, topic, text):
         """Somebody says `text` there, at most once."""
         self._connection().deliver(0, 0, topic, text)
 
@@ -116,7 +116,7 @@ class Broker:
 
     def disconnect(self, reason: int) -> None:
         self.disconnects.append(reason)
-        self._connection().say(0xE0, bytes([reason]))
+        self._connection().send_packet(0xE0, bytes([reason]))
         self.connection = None
 
     def check_keep_alive(self, stream: "_Stream") -> None:
@@ -126,16 +126,16 @@ class Broker:
 
     def let_in(self, stream):
         if self.reason:
-            stream.say(0x20, bytes([0, self.reason, 0]))
+            stream.send_packet(0x20, bytes([0, self.reason, 0]))
             return
         if self.connection is not None:
-            self.connection.say(0xE0, bytes([_TAKEN_OVER]))
+            self.connection.send_packet(0xE0, bytes([_TAKEN_OVER]))
         self.connection = stream
-        stream.say(0x20, b"\0\0\0")
+        stream.send_packet(0x20, b"\0\0\0")
         for asked in self._asked:
             stream.deliver(2, *asked)
 
-    def hear(self, stream, kind, body):
+    def handle_packet(self, stream, kind, body):
         stream.sent_ms = self.clock()
         if kind == 0x10:
             stream.keep_alive_s = unpack_from(">H", body, 8)[0]
@@ -143,7 +143,7 @@ class Broker:
         elif stream is not self.connection:
             return
         elif kind == 0xC0:
-            stream.say(0xD0, b"")
+            stream.send_packet(0xD0, b"")
         elif kind == 0x40:
             number = unpack_from(">H", body)[0]
             self._asked = [asked for asked in self._asked if asked[0] != number]
@@ -173,7 +173,7 @@ class _Stream:
         self._to_broker = b""
         self._unpinged = 0  # bytes that a chip's Wi-Fi may have to keep
 
-    def say(self, kind, body):
+    def send_packet(self, kind, body):
         size = len(body)
         length = [size] if size < 128 else [size & 127 | 128, size >> 7]
         self.send_raw(bytes([kind] + length) + body)
@@ -184,7 +184,9 @@ class _Stream:
     def deliver(self, flags, number, topic, text):
         data = topic.encode()
         number = pack(">H", number) if number else b""
-        self.say(0x30 | flags, pack(">H", len(data)) + data + number + b"\0" + text.encode())
+        self.send_packet(
+            0x30 | flags, pack(">H", len(data)) + data + number + b"\0" + text.encode()
+        )
 
     def is_open(self):
         return True
@@ -212,7 +214,7 @@ class _Stream:
             self._to_broker = self._to_broker[begin + size :]
             if kind == 0xC0:
                 self._unpinged = len(self._to_broker)
-            self._broker.hear(self, kind, body)
+            self._broker.handle_packet(self, kind, body)
 
     def close(self):
         if self._broker.connection is self:

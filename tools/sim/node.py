@@ -20,7 +20,7 @@ from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, Message, identity
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
-from raftnow.tools.sim.timing import TURN_MS, partition_of
+from raftnow.tools.sim.timing import STEP_MS, partition_of
 
 RXBUF_BYTES = 4096  # what firmware.radio.espnow asks ESP-NOW for
 RXBUF_OVERHEAD = 13  # bytes that a frame takes in that buffer beside its payload
@@ -404,7 +404,7 @@ class SimulatedNode:
             return deadline_ms
         self.world.timing.stepped(self)
         if self.running.journal.store.dirty:
-            deadline_ms = min(deadline_ms, self.clock_ms() + TURN_MS)
+            deadline_ms = min(deadline_ms, self.clock_ms() + STEP_MS)
         return deadline_ms
 
     def wake_up(self, now_us):
@@ -493,7 +493,7 @@ class SimulatedNode:
         self.world.transmit(self, bytes(view))
         return True
 
-    def hear(self, frame, rssi):
+    def enqueue_frame(self, frame, rssi):
         """A frame arrives."""
         size = len(frame) + RXBUF_OVERHEAD
         if self._rxbuf_bytes + size > self.rxbuf_limit:

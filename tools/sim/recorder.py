@@ -1,6 +1,6 @@
 """Records the frames of a simulated cluster, for the viewer."""
 
-from raftnow.host_ui.client.client import HeardFrame
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.logs import Log
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.recording import FAULT
@@ -30,11 +30,11 @@ class Recorder:
             self.live.model.nodes[me] = known
         self.live.copies[0].model = self.live.model.copy()
         self._world = world
-        world.on_frame = self._hear
+        world.on_frame = self._receive
         world.transcript = self
 
-    def _hear(self, frame):
-        self.live.take([HeardFrame.by(self._codec, self._world.now_us // 1000, bytes(frame))])
+    def _receive(self, frame):
+        self.live.take([ReceivedFrame.by(self._codec, self._world.now_us // 1000, bytes(frame))])
 
     def append(self, done):
         """An action (time_us, line): this object is the World's transcript."""

@@ -38,7 +38,7 @@ SECTORS = 64  # flash sectors of the partition `raft` that `make flash` makes: 2
 COLLECT_AFTER = 60_000  # bytes of garbage after which it is collected: the free heap of a node
 GARBAGE = 600  # bytes of garbage for each frame, about
 TICK_US = 10_000  # a loop that sleeps can wake up this often: a tick of FreeRTOS
-TURN_MS = 10  # firmware.node runs at least this often
+STEP_MS = 10  # firmware.node runs at least this often
 AWAKE_MS = 3  # firmware.node does not sleep if there is work to do within this time
 
 SPINS = "spins"

@@ -195,9 +195,9 @@ class World(Actions):
             function(node.driver)
             self._wake(node)
 
-    def hear_all(self, hear: Callable[[bytes], Any]):
-        """Call `hear(frame)` for every frame that a node sends."""
-        self._listeners.append(hear)
+    def add_listener(self, listener: Callable[[bytes], Any]):
+        """Call `listener(frame)` for every frame that a node sends."""
+        self._listeners.append(listener)
         self.air.station(OUTSIDER)
 
     def send_from_outside(self, frame):
@@ -210,7 +210,7 @@ class World(Actions):
         """Let node `me` hear `frame` now, if it has power."""
         node = self.nodes[me]
         if node.alive:
-            self._hear(frame, [(node.mac, -70)])
+            self._receive(frame, [(node.mac, -70)])
 
     def links(self, text):
         """Add `text`, a change of the radio, to the hash."""
@@ -342,8 +342,8 @@ class World(Actions):
             self._on_air(node, frame)
 
     def _on_air(self, node, frame):
-        for hear in self._listeners:
-            hear(frame)
+        for listener in self._listeners:
+            listener(frame)
         self._sent(node.id, frame, node.mac)
 
     def _sent(self, number, frame, mac):
@@ -365,21 +365,21 @@ class World(Actions):
         self._air_us = None
         for _, sent, heard, _ in self.air.advance(due_us):
             if heard:
-                self._hear(sent.token, heard)
+                self._receive(sent.token, heard)
         self._await_air(self.air.next_us())
 
-    def _hear(self, frame, heard):
+    def _receive(self, frame, heard):
         ids = bytearray()
         nodes, wake = self.by_mac, self._wake
         for mac, rssi in heard:
-            node = nodes.get(mac)  # None: a client, which hears through hear_all()
+            node = nodes.get(mac)  # None: a client, which hears through add_listener()
             if node is not None and node.driver is not None:
                 held = self.held.get(node.id)
                 if held is not None and self.now_us < held[0]:
                     held[1].append(frame)
                     continue
                 ids.append(node.id)
-                node.hear(frame, rssi)
+                node.enqueue_frame(frame, rssi)
                 wake(node)
         self._hash.update(pack("<Q", self.now_us) + b"heard" + ids)
 

@@ -6,7 +6,7 @@ the main loop calls `step` again and again."""
 import time
 
 from raftnow.host_ui.client.link import clock_ms
-from raftnow.host_ui.client.reads import HEARD_LATELY_MS
+from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
 from raftnow.host_ui.model.linearizable import History, Operation
 from raftnow.raft.database import Database
@@ -115,7 +115,7 @@ class SoakClient:
         lately = [
             node
             for node in self._nodes
-            if node in nodes and clock_ms() - nodes[node].heard_ms < HEARD_LATELY_MS
+            if node in nodes and clock_ms() - nodes[node].last_seen_ms < REACHABLE_MS
         ]
         if not lately or self._random.random() < 0.03:
             lately = self._nodes

@@ -30,9 +30,9 @@ def schedule(seed: int, seconds: float) -> list[tuple[float, str]]:
 
 class Nemesis:
     """Causes faults in `demo`, a VirtualCluster: the `events` of `schedule`, with details from
-    `random`. `link`: a client. `say(line)` is called for each fault."""
+    `random`. `link`: a client. `on_progress(line)` is called for each fault."""
 
-    def __init__(self, demo, link, events, random, say):
+    def __init__(self, demo, link, events, random, on_progress):
         self.done = Counter()  # faults, by kind
         self._events = list(reversed(events))
         self._nodes = demo.cluster.nodes
@@ -40,7 +40,7 @@ class Nemesis:
         self._link = link
         self._injector = FaultInjector(link.client, demo)
         self._random = random
-        self._say = say
+        self._on_progress = on_progress
         self._switched_on = self._boots()
 
     def step(self, now_s):
@@ -56,7 +56,7 @@ class Nemesis:
             except FaultError:
                 continue  # there is no leader now that could do it
             self.done[kind] += 1
-            self._say("%6.1f s  %s" % (now_s, fault))
+            self._on_progress("%6.1f s  %s" % (now_s, fault))
 
     def _fault(self, kind):
         """A fault of this kind. Half of them hit the leader, as that does the most harm."""

@@ -23,7 +23,7 @@ CLIENTS_A_LINK = 3
 HISTORY = DATA / "soak" / "history.txt"
 SETTLE_S = 60  # for a leader, all voters, a write and equal databases after the last fault
 DRAIN_S = 30  # after the last fault, clients get their last answers within this time
-TURN_S = 0.01
+STEP_S = 0.01
 # Writing and erasing flash takes some time, so that the power is also cut meanwhile. But it is
 # faster than a real flash: if two nodes lead by mistake, it is only for a moment, and writes must
 # fit into it.
@@ -35,7 +35,7 @@ SETTINGS = {"promote_ms": 2000}
 def run(
     minutes: float,
     seed: int | None = None,
-    say=print,
+    on_progress=print,
     nodes: int = NODES,
     calm: bool = False,
     history: Path = HISTORY,
@@ -43,18 +43,18 @@ def run(
 ) -> dict:
     """Run a soak for `minutes`; returns the result as a dict for JSON. `seed`: of the faults; None:
     any. `calm`: without faults. `history`: the file for all requests and answers. `root`: the
-    folder with the nodes' firmware. `say(line)` is called with the progress. Raises LinkError or
-    VirtualBoardError if it cannot begin."""
+    folder with the nodes' firmware. `on_progress(line)` is called with the progress. Raises
+    LinkError or VirtualBoardError if it cannot begin."""
     if seed is None:
         seed = SystemRandom().randrange(1_000_000)
-    say("seed %d" % seed)
+    on_progress("seed %d" % seed)
     flash = {} if calm else FLASH
     with (
         VirtualCluster("soak", nodes, root=root, seed=seed, settings=SETTINGS, **flash) as demo,
         ExitStack() as links,
     ):
         events = [] if calm else schedule(seed, minutes * 60)
-        soak = _Soak(demo, events, seed, say, links)
+        soak = _Soak(demo, events, seed, on_progress, links)
         try:
             soak.run(minutes * 60)
             wrong = soak.settle()
@@ -66,10 +66,10 @@ def run(
     if calm and changes:
         wrong.append("the leader changed %d times, though there were no faults" % changes)
     operations = soak.notes.history.operations
-    say("checking %d operations" % len(operations))
+    on_progress("checking %d operations" % len(operations))
     verdict = check(soak.notes.history)
     for line in [*wrong, *verdict.lines()]:
-        say(line)
+        on_progress(line)
     return {
         "ok": verdict.ok and not wrong,
         "linearizable": verdict.ok,
@@ -85,16 +85,16 @@ def run(
 
 
 class _Soak:
-    def __init__(self, demo, events, seed, say, links):
+    def __init__(self, demo, events, seed, on_progress, links):
         self.notes = Notes()
         self.leaders = {}  # term -> nodes that were heard to lead in it
         self._nodes = demo.cluster.nodes
         self._voters = len(demo.cluster.first_voters)
-        self._open = lambda: links.enter_context(Link.to(demo.cluster, self._on_heard))
+        self._open = lambda: links.enter_context(Link.to(demo.cluster, self._on_frame))
         self._watch = self._open()
         self._watch.wait_leader(SETTLE_S)
         draws = Random("%d/nemesis" % seed)
-        self.nemesis = Nemesis(demo, self._watch, events, draws, say)
+        self.nemesis = Nemesis(demo, self._watch, events, draws, on_progress)
         self._links = [self._open() for _ in range(LINKS)]
         self._clients = []
         for number, link in enumerate(self._links * CLIENTS_A_LINK, 1):
@@ -107,29 +107,29 @@ class _Soak:
         """Cause faults and send requests for this time, then wait for the last answers."""
         begin_s = time.monotonic()
         while time.monotonic() - begin_s < seconds:
-            self._turn()
+            self._step()
             self.nemesis.step(time.monotonic() - begin_s)
         self.nemesis.heal()
         for client in self._clients:
             client.goes_on = False
         end_s = time.monotonic() + DRAIN_S
         while time.monotonic() < end_s and not all(client.idle for client in self._clients):
-            self._turn()
+            self._step()
         for client in self._clients:
             client.end()
         for link in [self._watch, *self._links]:
             link.close()
 
-    def _turn(self):
+    def _step(self):
         links = [self._watch, *self._links]
-        select.select(links, [], [], TURN_S)
+        select.select(links, [], [], STEP_S)
         for link in links:
-            link.pump()
+            link.poll()
             link.client.finished()
         for client in self._clients:
             client.step()
 
-    def _on_heard(self, heard):
+    def _on_frame(self, heard):
         message = heard.message
         if message is not None and message.type == APPEND and not heard.ours:
             self.leaders.setdefault(message.term, set()).add(message.src)
