@@ -80,10 +80,10 @@ class Collector:
                 continue
             if not len(self._batch):
                 self._batch_since_ms = now_ms
-            place = radio.ticks_ms, radio.rssi, radio.mac, radio.frame, length
-            if not self._batch.add(*place):
+            record = radio.ticks_ms, radio.rssi, radio.mac, radio.frame, length
+            if not self._batch.add(*record):
                 self._flush()
-                self._batch.add(*place)
+                self._batch.add(*record)
                 self._batch_since_ms = now_ms
 
     def _flush(self):

@@ -31,13 +31,13 @@ def run(config):
     wifi = None
     if settings.link == "serial":
         udp = SerialSocket()
-        place = "serial port"
+        transport = "serial port"
     else:
         wifi = (Station if settings.link == "station" else AccessPoint)(radio, settings)
         udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         udp.bind(socket.getaddrinfo(settings.udp_host, settings.udp_port)[0][-1])
         udp.setblocking(False)
-        place = "UDP port %d" % settings.udp_port
+        transport = "UDP port %d" % settings.udp_port
     goes = (radio.tune, radio.tune) if wifi is None else (wifi.visit, wifi.settle)
     now_ms = supervisor.clock.now_ms()
     identity = settings.clusters, settings.discovery_key, settings.secret_number
@@ -45,7 +45,7 @@ def run(config):
     collector = Collector(radio, udp, settings.discovery_key, settings.clusters, os.urandom, finder)
     poller.register(radio.espnow, select.POLLIN)
     poller.register(getattr(udp, "stream", udp), select.POLLIN)
-    print("raftnow: collector, %s, up" % place)
+    print("raftnow: collector, %s, up" % transport)
     while True:
         now_ms = supervisor.clock.now_ms()
         if wifi is not None:

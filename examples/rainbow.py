@@ -1,6 +1,6 @@
 """A coloured light runs along the NeoPixels of all boards, from one board to the next.
 
-Its place and colour depend only on the cluster's time, so the boards need not send anything.
+Its position and colour depend only on the cluster's time, so the boards need not send anything.
 """
 
 import asyncio
@@ -21,11 +21,11 @@ async def main(cluster):
             now_ms = cluster.clock_ms()
             ids = sorted([member for member, _ in cluster.members])
             step = now_ms // STEP_MS
-            place = step % (LIGHTS * len(ids)) - LIGHTS * ids.index(cluster.me)
+            position = step % (LIGHTS * len(ids)) - LIGHTS * ids.index(cluster.me)
             colour = COLOURS[step // (LIGHTS * len(ids)) % len(COLOURS)]
             lights.fill((0, 0, 0))
-            if 0 <= place < LIGHTS:
-                lights[place] = [BRIGHT * part for part in colour]
+            if 0 <= position < LIGHTS:
+                lights[position] = [BRIGHT * part for part in colour]
             lights.write()
             await asyncio.sleep(STEP_MS / 1000)
     finally:  # the app is replaced, or has failed

@@ -8,12 +8,12 @@ import asyncio
 from machine import Pin
 
 BUTTON = 0
-PLACE = 0  # in the database
+KEY = 0  # in the database
 
 
-def show(place, value):
+def show(key, value):
     """Print it, instead of using a display."""
-    if place == PLACE:
+    if key == KEY:
         print("set-point %d" % value)
 
 
@@ -24,7 +24,7 @@ async def main(cluster):
     while True:
         is_up = button.value() == 1
         if was_up and not is_up:
-            result = await cluster.add(PLACE, 1)
+            result = await cluster.add(KEY, 1)
             if not result:
                 print("not raised:", result)
         was_up = is_up

@@ -11,7 +11,7 @@ import machine
 
 from raftnow.firmware.cluster import NoLeader
 
-SET_POINT = 0  # place in the database
+SET_POINT = 0  # key in the database
 PERIOD_MS = 60_000
 
 

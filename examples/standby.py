@@ -7,7 +7,7 @@ too old.
 import asyncio
 import time
 
-VALUE, COUNT = 0, 1  # places in the database
+VALUE, COUNT = 0, 1  # keys in the database
 PERIOD_S = 1
 OLD_MS = 5000
 
@@ -20,9 +20,9 @@ def measure():
 async def main(cluster):
     changed_ms = time.ticks_ms()
 
-    def note(place, value):
+    def note(key, value):
         nonlocal changed_ms
-        if place == COUNT:
+        if key == COUNT:
             changed_ms = time.ticks_ms()
 
     cluster.on_change(note)

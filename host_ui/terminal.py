@@ -91,19 +91,19 @@ class Terminal(App):
             return
         model, link = self._watching.live.model, self._watching.link
         self._state.update(printable(_state(model, link)))
-        nodes, places = model.node_ids(), model.places()
-        names = ["[%s]" % shortened(printable(str(place)), LETTERS_MAX) for place in places]
+        nodes, keys = model.node_ids(), model.keys()
+        names = ["[%s]" % shortened(printable(str(key)), LETTERS_MAX) for key in keys]
         databases = [node.database for node in model.nodes.values() if node.database]
         widths = [
-            max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(place))) + 2 for d in databases)])
-            for name, place in zip(names, places, strict=True)
+            max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(key))) + 2 for d in databases)])
+            for name, key in zip(names, keys, strict=True)
         ]
         hidden = DETAILS if self.size.width < NARROW else ()
-        if (nodes, places, widths, hidden) != self._columns:
-            self._columns = nodes, places, widths, hidden
+        if (nodes, keys, widths, hidden) != self._columns:
+            self._columns = nodes, keys, widths, hidden
             self._lay_out(nodes, [*FACTS, *names], [*WIDTHS, *widths], hidden)
         for node_id in nodes:
-            for column, text in enumerate(_row(model, node_id, places)):
+            for column, text in enumerate(_row(model, node_id, keys)):
                 if column not in hidden:
                     self._nodes.update_cell(str(node_id), str(column), text)
 
@@ -168,7 +168,7 @@ def _shown(value):
     return "–" if value is None else shortened(printable(str(value)), LETTERS_MAX)
 
 
-def _row(model, node_id, places):
+def _row(model, node_id, keys):
     node = model.nodes[node_id]
     role = "silent" if node.silent else node.role_name
     sign = "✕" if node.silent else ROLE_SIGNS[role]
@@ -179,11 +179,11 @@ def _row(model, node_id, places):
     facts += [node.commit_index, node.applied_index]
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)
-    for place in places:
+    for key in keys:
         if node.database is None:
             yield Text("·", "dim")
-        elif model.differs(node_id, place):
-            yield Text("≠" + _shown(node.database.get(place)), "bold red")
+        elif model.differs(node_id, key):
+            yield Text("≠" + _shown(node.database.get(key)), "bold red")
         else:
             old = node.silent or node.outdated
-            yield Text(_shown(node.database.get(place)), "dim" if old else "")
+            yield Text(_shown(node.database.get(key)), "dim" if old else "")

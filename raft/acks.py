@@ -42,9 +42,9 @@ class AckSchedule:
     def __init__(self) -> None:
         self.beat = 0
         self.beat_at_ms = 0
-        self.next_place = 0
-        self.members: list[tuple[int, Progress]] = []  # each with its place in the configuration
-        self.all_mask = 0  # bits of all their places
+        self.next_slot = 0
+        self.members: list[tuple[int, Progress]] = []  # each with its slot in the configuration
+        self.all_mask = 0  # bits of all their slots
         self.confirm_seq = 0  # a majority is to answer an AppendEntries newer than this one
 
     def begin(self, raft: "State") -> None:
@@ -55,10 +55,10 @@ class AckSchedule:
         """The leader has other followers, or a new configuration."""
         self.all_mask = 0
         self.members = []
-        for place, who in enumerate(raft.configuration.identities):
+        for slot, who in enumerate(raft.configuration.identities):
             if who in raft.followers:
-                self.all_mask |= 1 << place
-                self.members.append((place, raft.followers[who]))
+                self.all_mask |= 1 << slot
+                self.members.append((slot, raft.followers[who]))
 
 
 def request_confirmation(raft: "Raft") -> None:
@@ -93,29 +93,29 @@ def majority_has(raft: "Raft", what: str, above: int) -> bool:
 
 
 def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
-    """Bits, by place in the configuration, for an AppendEntries up to `last_index`; `is_new`: with
+    """Bits, by slot in the configuration, for an AppendEntries up to `last_index`; `is_new`: with
     entries that were not sent before."""
     schedule = raft.ack_schedule
     mask = 0
     if raft.now_ms >= schedule.beat_at_ms:
         schedule.beat_at_ms = raft.now_ms + raft.settings.heartbeat_ms
         schedule.beat += 1
-        for place, follower in schedule.members:
-            votes = raft.configuration.identities[place] in raft.configuration.voters
+        for slot, follower in schedule.members:
+            votes = raft.configuration.identities[slot] in raft.configuration.voters
             beats = _BEATS if votes else 2 * _BEATS
-            if (place - schedule.beat) % beats == 0 or _is_ack_overdue(raft, follower):
-                mask |= 1 << place
+            if (slot - schedule.beat) % beats == 0 or _is_ack_overdue(raft, follower):
+                mask |= 1 << slot
         since_ms = raft.now_ms - _FRESH_BEATS * raft.settings.heartbeat_ms - raft.settings.slot_ms
         if not majority_has(raft, "last_contact_ms", since_ms):
             mask = schedule.all_mask
     if is_new or not is_confirmed(raft, schedule.confirm_seq):
         mask = _add_voters_for_quorum(raft, mask)
-    for place, follower in schedule.members:
+    for slot, follower in schedule.members:
         # A majority was asked before, and too few acks have come.
         is_missed = not is_new and raft.commit_index < last_index > follower.match_index
-        if is_missed or raft.configuration.identities[place] == raft.transfer_to:
-            mask |= 1 << place
-        if mask >> place & 1:
+        if is_missed or raft.configuration.identities[slot] == raft.transfer_to:
+            mask |= 1 << slot
+        if mask >> slot & 1:
             follower.request_ack(raft.now_ms)
     return mask
 
@@ -136,24 +136,22 @@ def _add_voters_for_quorum(raft: "Raft", mask: int) -> int:
     missing = raft.configuration.majority - (raft.identity in voters)
     available = []
     all_voters = mask
-    for place, follower in schedule.members:
-        if raft.configuration.identities[place] not in voters:
+    for slot, follower in schedule.members:
+        if raft.configuration.identities[slot] not in voters:
             continue
-        all_voters |= 1 << place
+        all_voters |= 1 << slot
         if _is_ack_overdue(raft, follower):
             continue
-        if mask >> place & 1:
+        if mask >> slot & 1:
             missing -= 1
         else:
-            available.append(place)
+            available.append(slot)
     if missing > len(available):
         return all_voters
-    available.sort(
-        key=lambda place: (place - schedule.next_place) % len(raft.configuration.members)
-    )
-    for place in available[: max(missing, 0)]:
-        mask |= 1 << place
-        schedule.next_place = place + 1
+    available.sort(key=lambda slot: (slot - schedule.next_slot) % len(raft.configuration.members))
+    for slot in available[: max(missing, 0)]:
+        mask |= 1 << slot
+        schedule.next_slot = slot + 1
     return mask
 
 
@@ -260,12 +258,12 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
 
 
 def _is_requested(raft: "Raft", message: "Message") -> bool:
-    place = raft.configuration.place(raft.identity)
-    if place is None:
+    slot = raft.configuration.slot(raft.identity)
+    if slot is None:
         # We are not in the configuration that we know: answer now and then, so that the leader
         # notices.
         return message.count % 8 == raft.me % 8
-    return message.ack_mask >> place & 1 > 0
+    return message.ack_mask >> slot & 1 > 0
 
 
 def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
@@ -279,8 +277,8 @@ def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
         _, _, role, _ = members[at]
         rank = role != VOTER if message.ack_mask >> at & 1 else _NOT_REQUESTED
         positions.append(rank * count + (at - message.count) % count)
-    place = raft.configuration.place(raft.identity)
-    mine = _NOT_REQUESTED * count if place is None else positions[place]
+    slot = raft.configuration.slot(raft.identity)
+    mine = _NOT_REQUESTED * count if slot is None else positions[slot]
     slot_ms = raft.settings.slot_ms
     wait_ms = slot_ms * sum([other < mine for other in positions])
     if mine >= _NOT_REQUESTED * count:
@@ -339,8 +337,8 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     ack_state = raft.ack_state
     voters = raft.configuration.voters
     position = 0
-    for place in range(request.count, request.count + len(voters)):
-        who = voters[place % len(voters)]
+    for slot in range(request.count, request.count + len(voters)):
+        who = voters[slot % len(voters)]
         if who == raft.identity:
             break
         position += who != request.sender and who != (ack_state.leader or ack_state.last_leader)
@@ -368,9 +366,9 @@ def on_ack(raft: "Raft", message: "Message") -> None:
     if message.acked_seq == ack_state.seq and message.flags & LEASE_GRANTED:
         # The leader reads the bits by its own configuration.
         if message.index >= ack_state.matched_index >= raft.configuration_index:
-            place = raft.configuration.place(message.sender)
-            assert place is not None  # `Raft.step` passes on only the answers of members
-            ack_state.acked_by |= 1 << place
+            slot = raft.configuration.slot(message.sender)
+            assert slot is not None  # `Raft.step` passes on only the answers of members
+            ack_state.acked_by |= 1 << slot
 
 
 def advance_commit(raft: "Raft") -> None:

@@ -161,12 +161,12 @@ class SecretRing:
     def _seal_for(self, kind: int, secret_number: int) -> _Seal:
         """The _Seal of a type of frame, made when it is first needed."""
         is_discovery = kind == DISCOVER or kind == ANNOUNCE  # a tuple would be made each time
-        place = secret_number + _DISCOVERY if is_discovery else secret_number
-        if place not in self._seals:
+        slot = secret_number + _DISCOVERY if is_discovery else secret_number
+        if slot not in self._seals:
             derived = is_discovery and not self._only_discovery
             secret = self.discovery_key(secret_number) if derived else self._secrets[secret_number]
-            self._seals[place] = _Seal(secret)
-        return self._seals[place]
+            self._seals[slot] = _Seal(secret)
+        return self._seals[slot]
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
         """Encrypt the frame buf[:end], and write its tag to buf[end:end + 8]."""

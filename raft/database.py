@@ -1,13 +1,13 @@
-"""The database that the nodes share: places, each with a value.
+"""The database that the nodes share: keys, each with a value.
 
-A place has a number (0..65535) or a name. Its value is a text, or an integer of 32 bits signed.
+A key is a number (0..65535) or a name. Its value is a text, or an integer of 32 bits signed.
 
-    set       op u8, place, value; nothing as the value: delete
-    add       op u8, place, what is added
-    cas       op u8, place, expected value, value (compare and set)
-    snapshot  place, value, place, value, ... ascending: numbers first
+    set       op u8, key, value; nothing as the value: delete
+    add       op u8, key, what is added
+    cas       op u8, key, expected value, value (compare and set)
+    snapshot  key, value, key, value, ... ascending: numbers first
 
-Places and values are encoded in the same way. First comes one byte:
+Keys and values are encoded in the same way. First comes one byte:
 
     0..128       length of a text, then utf-8
     129..253     the integers 0..124
@@ -44,47 +44,47 @@ _SMALL_MAX = const(124)
 
 NAME_MAX = const(32)
 TEXT_MAX = const(128)
-BYTES_MAX = const(4500)  # enough for 500 numbered places with any integers
-_FIRST_PLACES = const(5)
+BYTES_MAX = const(4500)  # enough for 500 numbered keys with any integers
+_FIRST_KEYS = const(5)
 _DIGEST_MAX = const(0x3FFFFFFF)
 
 
-def set_command(place: "Key", value: "Value") -> bytes:
-    """The bytes of 'set `place` to `value`'.
+def set_command(key: "Key", value: "Value") -> bytes:
+    """The bytes of 'set `key` to `value`'.
 
-    `place`: an int of 0..65535, or a name: 1 to 32 bytes in utf-8, not only digits. `value`: an int
+    `key`: an int of 0..65535, or a name: 1 to 32 bytes in utf-8, not only digits. `value`: an int
     of 32 bits signed, or text of at most 128 bytes. Raises ValueError, with a sentence for the
     user. So do all builders.
     """
     if value is None:
-        raise ValueError("a value is missing: to have nothing at a place, delete it")
-    return _command(SET, place, value)
+        raise ValueError("a value is missing: to have nothing at a key, delete it")
+    return _command(SET, key, value)
 
 
-def delete_command(place: "Key") -> bytes:
-    """The bytes of 'delete `place`'. That is no error if nothing is there."""
-    return _command(SET, place, None)
+def delete_command(key: "Key") -> bytes:
+    """The bytes of 'delete `key`'. That is no error if nothing is there."""
+    return _command(SET, key, None)
 
 
-def add_command(place: "Key", delta: int) -> bytes:
-    """The bytes of 'add the int `delta` to `place`'. An empty place counts as 0."""
+def add_command(key: "Key", delta: int) -> bytes:
+    """The bytes of 'add the int `delta` to `key`'. A missing key counts as 0."""
     if type(delta) is not int:
         raise ValueError("only a whole number can be added, not %r" % (delta,))
-    return _command(ADD, place, delta)
+    return _command(ADD, key, delta)
 
 
-def cas_command(place: "Key", expected: "Value | None", value: "Value | None") -> bytes:
-    """The bytes of 'set `place` to `value` if it holds `expected`' (compare and set).
+def cas_command(key: "Key", expected: "Value | None", value: "Value | None") -> bytes:
+    """The bytes of 'set `key` to `value` if it holds `expected`' (compare and set).
 
-    None stands for an empty place: as `value`, it deletes. Two long values may not fit into one
+    None stands for a missing key: as `value`, it deletes. Two long values may not fit into one
     command: then this raises ValueError.
     """
-    return _command(CAS, place, expected, value)
+    return _command(CAS, key, expected, value)
 
 
-def _command(op: int, place: "Key", *values: "Value | None") -> bytes:
-    check_place(place)
-    command = bytes([op]) + _packed(place) + b"".join([_packed(value) for value in values])
+def _command(op: int, key: "Key", *values: "Value | None") -> bytes:
+    check_key(key)
+    command = bytes([op]) + _packed(key) + b"".join([_packed(value) for value in values])
     if parse(command) is None:
         raise ValueError("the text has characters that utf-8 has no bytes for")
     if len(command) > COMMAND_MAX:
@@ -93,21 +93,21 @@ def _command(op: int, place: "Key", *values: "Value | None") -> bytes:
     return command
 
 
-def check_place(place: object) -> None:
-    """Raises ValueError, with a sentence for the user, if `place` is no valid number or name."""
-    if isinstance(place, str):
-        size = len(place.encode())
+def check_key(key: object) -> None:
+    """Raises ValueError, with a sentence for the user, if `key` is no valid number or name."""
+    if isinstance(key, str):
+        size = len(key.encode())
         # On a command line, a name of digits would be a number. CPython also knows other digits.
-        if 1 <= size <= NAME_MAX and not (place.isdigit() and size == len(place)):
+        if 1 <= size <= NAME_MAX and not (key.isdigit() and size == len(key)):
             return
-    elif type(place) is int and 0 <= place <= 0xFFFF:
+    elif type(key) is int and 0 <= key <= 0xFFFF:
         return
-    text = "a place has a number of 0 to 65535, or a name of 1 to %d bytes, not only digits: not %r"
-    raise ValueError(text % (NAME_MAX, place))
+    text = "a key is a number of 0 to 65535, or a name of 1 to %d bytes, not only digits: not %r"
+    raise ValueError(text % (NAME_MAX, key))
 
 
 def _packed(value: "Value | None") -> bytes:
-    """The bytes of a place or a value. Raises ValueError."""
+    """The bytes of a key or a value. Raises ValueError."""
     if isinstance(value, str):
         data = value.encode()
         if len(data) <= TEXT_MAX:
@@ -125,7 +125,7 @@ def _packed(value: "Value | None") -> bytes:
 
 
 def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
-    """(place or value that begins at `at`, where it ends). Raises ValueError if it is malformed."""
+    """(key or value that begins at `at`, where it ends). Raises ValueError if it is malformed."""
     if at < len(data):
         head = data[at]
         at += 1
@@ -152,29 +152,29 @@ def _is_for_all(text: str) -> bool:
 
 
 def parse(command: bytes) -> tuple | None:
-    """(op, place, expected value, value, where the place ends); None if `command` is malformed.
+    """(op, key, expected value, value, where the key ends); None if `command` is malformed.
     Only a cas has an expected value."""
     try:
         op = command[0]
-        place, end = _read(command, 1)
+        key, end = _read(command, 1)
         expected, at = _read(command, end) if op == CAS else (None, end)
         value, at = _read(command, at)
-        check_place(place)
+        check_key(key)
     except (IndexError, ValueError):
         return None
     is_known = op == SET or op == CAS or op == ADD and isinstance(value, int)
     if at != len(command) or not is_known:
         return None
-    return op, place, expected, value, end
+    return op, key, expected, value, end
 
 
 class Database:
-    """`values`: {place: value}. At first, the places 0 to 4 hold 0. A snapshot has at most
+    """`values`: {key: value}. At first, the keys 0 to 4 hold 0. A snapshot has at most
     `bytes_max` bytes (up to 65535), which must be the same on all nodes: they have to reject the
     same commands.
 
-    `changed(place, value)`, if set, is called for each place that changes; the value is None if the
-    place is empty now.
+    `changed(key, value)`, if set, is called for each key that changes; the value is None if the
+    key was deleted.
     """
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
@@ -183,19 +183,19 @@ class Database:
         self.values = {}
         self._size = 0  # bytes of the snapshot
         self._digest = 0
-        for place in range(_FIRST_PLACES):
-            self._put(_packed(place), place, None, 0)
+        for key in range(_FIRST_KEYS):
+            self._put(_packed(key), key, None, 0)
 
-    def get(self, place: "Key") -> "Value | None":
-        """The int or text at `place`, None if it is empty. Raises ValueError if there can be no
-        such place."""
-        check_place(place)
-        return self.values.get(place)
+    def get(self, key: "Key") -> "Value | None":
+        """The int or text at `key`, None if it is empty. Raises ValueError if there can be no
+        such key."""
+        check_key(key)
+        return self.values.get(key)
 
-    def places(self) -> "list[Key]":
-        """All places in ascending order, numbers first."""
-        numbers: list[Key] = sorted([place for place in self.values if type(place) is int])
-        return numbers + sorted([place for place in self.values if type(place) is not int])
+    def keys(self) -> "list[Key]":
+        """All keys in ascending order, numbers first."""
+        numbers: list[Key] = sorted([key for key in self.values if type(key) is int])
+        return numbers + sorted([key for key in self.values if type(key) is not int])
 
     def check(self, command: bytes) -> int:
         """COMMITTED if `command` (bytes) is well formed, else BAD_COMMAND.
@@ -209,8 +209,8 @@ class Database:
         parts = parse(command)
         if parts is None:
             return BAD_COMMAND
-        op, place, expected, value, end = parts
-        present = self.values.get(place)
+        op, key, expected, value, end = parts
+        present = self.values.get(key)
         if op == CAS and present != expected:
             return MISMATCH
         if op == ADD:
@@ -219,11 +219,9 @@ class Database:
             value += present or 0
             if not -1 <= value >> 31 <= 0:
                 return OVERFLOW
-        return self._put(command[1:end], place, present, value)
+        return self._put(command[1:end], key, present, value)
 
-    def _put(
-        self, head: bytes, place: "Key", present: "Value | None", value: "Value | None"
-    ) -> int:
+    def _put(self, head: bytes, key: "Key", present: "Value | None", value: "Value | None") -> int:
         if value == present:
             return COMMITTED
         before = b"" if present is None else head + _packed(present)
@@ -235,19 +233,19 @@ class Database:
         # A sum, so that a change takes the same time in a full database.
         self._digest = self._digest + crc32(after) - crc32(before) & _DIGEST_MAX
         if value is None:
-            del self.values[place]
+            del self.values[key]
         else:
-            self.values[place] = value
+            self.values[key] = value
         if self.changed is not None:
-            self.changed(place, value)
+            self.changed(key, value)
         return COMMITTED
 
     def snapshot(self) -> bytes:
         """The whole state as bytes. Equal states give equal bytes."""
         pieces = []
-        for place in self.places():
-            pieces.append(_packed(place))
-            pieces.append(_packed(self.values[place]))
+        for key in self.keys():
+            pieces.append(_packed(key))
+            pieces.append(_packed(self.values[key]))
         return b"".join(pieces)
 
     def restore(self, image: bytes) -> None:
@@ -263,21 +261,21 @@ class Database:
         last = False, -1
         while at < len(image):
             begin = at
-            place, at = _read(image, at)
+            key, at = _read(image, at)
             value, at = _read(image, at)
-            # In ascending order, so that no place comes twice.
-            order = isinstance(place, str), place
-            if place is None or value is None or order <= last:
+            # In ascending order, so that no key comes twice.
+            order = isinstance(key, str), key
+            if key is None or value is None or order <= last:
                 raise ValueError("not the snapshot of a database: wrong at byte %d" % begin)
             last = order
-            values[place] = value
+            values[key] = value
             digest = digest + crc32(image[begin:at]) & _DIGEST_MAX
         before, self.values = self.values, values
         self._size, self._digest = len(image), digest
         if self.changed is not None:
-            for place in set(before) | set(self.values):
-                if self.values.get(place) != before.get(place):
-                    self.changed(place, self.values.get(place))
+            for key in set(before) | set(self.values):
+                if self.values.get(key) != before.get(key):
+                    self.changed(key, self.values.get(key))
 
     def digest(self) -> int:
         """30 bits over the whole state: equal nodes have equal ones."""

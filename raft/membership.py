@@ -74,8 +74,8 @@ class Configuration:
         """True if identity `who` is a voter or a learner."""
         return who in self.voters or who in self.learners
 
-    def place(self, who: int) -> int | None:
-        """The place of identity `who` in `members`; None if it is neither voter nor learner."""
+    def slot(self, who: int) -> int | None:
+        """The slot of identity `who` in `members`; None if it is neither voter nor learner."""
         return self.identities.index(who) if self.contains(who) else None
 
     def find(self, member: int) -> tuple[int, int, int]:

@@ -14,7 +14,7 @@ RESULT_TEXTS = {
     message.NO_SESSION: "rejected: the session is not open any more, the change was not applied",
     message.BAD_COMMAND: "rejected: the state machine does not know this command",
     message.OVERFLOW: "rejected: the sum does not fit into 32 bits",
-    message.MISMATCH: "rejected: the place holds another value",
-    message.NOT_A_NUMBER: "rejected: the place holds a text, not a number",
+    message.MISMATCH: "rejected: the key holds another value",
+    message.NOT_A_NUMBER: "rejected: the key holds a text, not a number",
     message.FULL: "rejected: the database is full, delete something first",
 }

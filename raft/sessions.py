@@ -6,7 +6,7 @@
     fence      field u8, value u32; present if `waiting` has 0x80 set
     shared     the cluster metadata: five fields, u32 each, 0 at first
     image      shared, then for each session, the longest open first: id u32, client, oldest u32,
-               used u32, count u8, then for each result that is kept: place u8, result u8, index
+               used u32, count u8, then for each result that is kept: slot u8, result u8, index
                u32
 
 A session is opened by an entry of the log, and its id is that entry's index. So ids are never used
@@ -221,11 +221,11 @@ class Sessions:
             record[4:11] = session.client
             pack_into("<II", record, 11, session.oldest, session.used)
             results = session.results
-            for place in range(WINDOW):
-                at = place * _RESULT
+            for slot in range(WINDOW):
+                at = slot * _RESULT
                 if results[at]:
                     record[19] += 1
-                    record += bytes([place]) + results[at : at + _RESULT]
+                    record += bytes([slot]) + results[at : at + _RESULT]
             parts.append(record)
         return shared_entry(self.shared) + b"".join(parts)
 
@@ -245,8 +245,10 @@ class Sessions:
             session = _Session(unpack_from("<I", image, at)[0], bytes(image[at + 4 : at + 11]))
             session.oldest, session.used = unpack_from("<II", image, at + 11)
             for result in range(at + _RECORD, end, 1 + _RESULT):
-                place = image[result] % WINDOW * _RESULT
-                session.results[place : place + _RESULT] = image[result + 1 : result + 1 + _RESULT]
+                offset = image[result] % WINDOW * _RESULT
+                session.results[offset : offset + _RESULT] = image[
+                    result + 1 : result + 1 + _RESULT
+                ]
             found.append(session)
             at = end
         self.machine.restore(state)

@@ -138,7 +138,7 @@ class Bench:
             (self.boards.port(name), self.loaders[name].url, name, self.boards.mac(name).hex())
             for name in names or self.names
         ]
-        place = {
+        folders = {
             PORTS: json.dumps(ports),
             DOOR: str(self._door.getsockname()[1]),
             KILL: str(kill_at),
@@ -147,7 +147,7 @@ class Bench:
         }
         return subprocess.run(
             [sys.executable, __file__, *map(str, words)],
-            env=os.environ | place | environment,
+            env=os.environ | folders | environment,
             cwd=ROOT,
             capture_output=True,
             text=True,

@@ -17,8 +17,8 @@ VALUES = {"a b": 3, "lamp": "on", "ü/+#": "hello"}
 def found():
     """{topic: message} for all kinds of entities, some with names that are difficult in a topic."""
     house = House()
-    for place, value in VALUES.items():
-        house.at_leader(lambda raft, data: raft.propose(data), set_command(place, value))
+    for key, value in VALUES.items():
+        house.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
     house.run(5000)
     return {topic: text for topic, text in house.broker.kept.items() if topic.startswith("homeas")}
 

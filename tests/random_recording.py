@@ -68,9 +68,9 @@ class RandomRecording:
         if how == 3:
             codec = self._codecs[NODES]
             codec.seq += 1
-            place = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
-            place |= {"term": self._term, "commit_index": 1, "applied_index": 1}
-            return self._heard(self._frames.some(**place))
+            header = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
+            header |= {"term": self._term, "commit_index": 1, "applied_index": 1}
+            return self._heard(self._frames.some(**header))
         return self._of_node(1 + rng.below(NODES))
 
     def _of_node(self, node):
@@ -99,16 +99,16 @@ class RandomRecording:
 
     def _append(self, node):
         """Commit all entries so far, and append one more."""
-        place = self._rng.pick((0, 1, 4, "lamp", "größe"))
-        command = set_command(place, self._rng.below(1000))
+        key = self._rng.pick((0, 1, 4, "lamp", "größe"))
+        command = set_command(key, self._rng.below(1000))
         self._log.append((self._term, COMMAND, command))
         prev = self._sent
         if prev:
             self._machine.apply(self._log[prev][2])
         self._sent += 1
-        place = {"prev_index": prev, "prev_term": self._log[prev - 1][0] if prev else 0}
+        header = {"prev_index": prev, "prev_term": self._log[prev - 1][0] if prev else 0}
         entries = [self._log[prev]]
-        return self._says(node, APPEND, commit_index=prev, entries=entries, **place)
+        return self._says(node, APPEND, commit_index=prev, entries=entries, **header)
 
     def _says(self, node, kind, dst=EVERYONE, **fields):
         message = told(kind, node, self._term, dst=dst, **fields)
@@ -116,8 +116,8 @@ class RandomRecording:
         return self._heard(bytes(buf[: self._codecs[node].encode(message, buf)]))
 
     def _heard(self, frame):
-        place = self.now_ms & 0xFFFF, -40, b"\2" * 6
-        return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, *place)
+        header = self.now_ms & 0xFFFF, -40, b"\2" * 6
+        return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, *header)
 
 
 def state(model):

@@ -69,7 +69,7 @@ def test_commands_are_for_the_cluster_of_this_folder(garden, tmp_path, monkeypat
 
 
 @pytest.mark.parametrize("words", ["get 99", "lesson nowhere"])
-def test_a_missing_place_or_lesson_gives_an_error(garden, monkeypatch, words):
+def test_a_missing_key_or_lesson_gives_an_error(garden, monkeypatch, words):
     monkeypatch.setattr(commands, "is_running", lambda path: False)
     code, told = raftnow(*words.split())
     assert code == 1 and "there is no " in told and words.split()[1] in told

@@ -125,8 +125,8 @@ def test_a_write_calls_the_functions_that_the_document_lists():
     assert [step for step in steps if "raftnow." + step not in way] == []
 
 
-def write(world, me, place, value):
-    asked = world.propose(me, set_command(place, value))
+def write(world, me, key, value):
+    asked = world.propose(me, set_command(key, value))
     assert world.run_until_true(lambda: asked.code == COMMITTED, 2000)
 
 

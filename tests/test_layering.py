@@ -102,11 +102,11 @@ def test_a_write_to_another_modules_object_is_found():
     text = """
 class Turn:
     def __init__(self, raft):
-        self.place = self.term = 0
+        self.slot = self.term = 0
         self.raft.log.size = 1
 
 def go_on(raft, turn, message):
-    turn.place, message.term, raft.term = 1, 2, 3
+    turn.slot, message.term, raft.term = 1, 2, 3
     turn.other += 1
 """
     assert sorted(foreign_writes(text)) == ["raft.term", "self.raft.log.size", "turn.other"]

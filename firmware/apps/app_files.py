@@ -87,7 +87,7 @@ class Download:
             raise OSError(errno.EINVAL)
         self._files = files
         self._number = number
-        self._places = bytearray(bytes([_MISSING]) * pieces_of(total))
+        self._slots = bytearray(bytes([_MISSING]) * pieces_of(total))
         self._total = total
         self._count = 0
         self._uses_reserve = False
@@ -95,20 +95,20 @@ class Download:
 
     def wanted(self):
         """Offset of the first missing piece."""
-        return bytes(self._places).find(bytes([_MISSING])) * FREE_IN_PIECE
+        return bytes(self._slots).find(bytes([_MISSING])) * FREE_IN_PIECE
 
     def missing(self):
         """Bytes with a bit for each piece, which is 1 if the piece is missing."""
-        bits = bytearray((len(self._places) + 7) // 8)
-        for number, place in enumerate(self._places):
-            if place == _MISSING:
+        bits = bytearray((len(self._slots) + 7) // 8)
+        for number, slot in enumerate(self._slots):
+            if slot == _MISSING:
                 bits[number // 8] |= 1 << number % 8
         return bytes(bits)
 
     def lacks(self, offset):
         """True if the piece at `offset` is missing."""
-        place = offset // FREE_IN_PIECE
-        return place < len(self._places) and self._places[place] == _MISSING
+        number = offset // FREE_IN_PIECE
+        return number < len(self._slots) and self._slots[number] == _MISSING
 
     def take(self, offset, data):
         """Save the piece at `offset` if it is missing. Returns True if the app is complete now:
@@ -117,12 +117,12 @@ class Download:
         if size <= 0 or len(data) != size or offset % FREE_IN_PIECE or not self.lacks(offset):
             return False
         self._write(data)
-        self._places[offset // FREE_IN_PIECE] = self._count
+        self._slots[offset // FREE_IN_PIECE] = self._count
         self._count += 1
-        if self._count < len(self._places):
+        if self._count < len(self._slots):
             self._write(bytes(FREE_IN_PIECE - size))
             return False
-        self._write(self._places)
+        self._write(self._slots)
         self._write(self._total.to_bytes(2, "little"))
         self._file.close()
         return True
@@ -173,12 +173,12 @@ class AppFile:
         self._file.seek(end)
         self.total = int.from_bytes(self._file.read(2), "little")
         self._file.seek(end - pieces_of(self.total))
-        self._places = self._file.read(pieces_of(self.total))
+        self._slots = self._file.read(pieces_of(self.total))
 
     def read(self, at):
         """The bytes from `at` to the end of that piece."""
         start = at % FREE_IN_PIECE
-        self._file.seek(self._places[at // FREE_IN_PIECE] * FREE_IN_PIECE + start)
+        self._file.seek(self._slots[at // FREE_IN_PIECE] * FREE_IN_PIECE + start)
         return self._file.read(min(FREE_IN_PIECE - start, self.total - at))
 
     def close(self):
@@ -224,11 +224,11 @@ class AppFileSystem:
         if not words or len(words) % 2:
             raise ValueError("no names and sizes of modules")
         self.names = words[::2]
-        self._places = {}
+        self._spans = {}
         at = len(head) + 1
         for i in range(0, len(words), 2):
             end = at + int(words[i + 1])
-            self._places["/" + words[i] + ".mpy"] = at, end
+            self._spans["/" + words[i] + ".mpy"] = at, end
             at = end
 
     def mount(self, readonly, mkfs):
@@ -238,12 +238,12 @@ class AppFileSystem:
         self._app.close()
 
     def stat(self, path):
-        if path not in self._places:
+        if path not in self._spans:
             raise OSError(errno.ENOENT)
         return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 
     def open(self, path, mode):
-        return _Module(self._app, *self._places[path])
+        return _Module(self._app, *self._spans[path])
 
 
 class _Module(io.IOBase):

@@ -55,7 +55,7 @@ class Deployment:
         self._pushed_ms = -_PUSH_MS  # when a client last sent a piece
         self._due_ms = 0  # when to ask for the next piece
         self._tries = 0  # questions since a node has last answered
-        self._place = 0  # which node to ask
+        self._peer_position = 0  # which node to ask
 
     def holds(self, number):
         """True if app `number` is complete on this node, or is 0."""
@@ -82,7 +82,8 @@ class Deployment:
                 if found:
                     self._complete.append(self._wanted)
                 else:
-                    self._place += 1  # the copy of that node may be damaged: ask another one
+                    # the copy of that node may be damaged: ask another one
+                    self._peer_position += 1
                 return
 
     def on_piece(self, message):
@@ -152,13 +153,15 @@ class Deployment:
         self._due_ms = now_ms + (_RARELY_MS if self._tries >= _TRIES_MAX else _ANSWER_MS)
         self._tries += 1
         if self._tries % _TRIES == 0:
-            self._place += 1
+            self._peer_position += 1
         configuration = raft.configuration
         others = [who for who in configuration.identities if configuration.contains(who)]
         if raft.identity in others:
             others.remove(raft.identity)
         if others and now_ms >= raft.throttled_until_ms:
-            poll = raft.outbox.add(codes.POLL, others[self._place % len(others)] & 0xFF, raft.term)
+            poll = raft.outbox.add(
+                codes.POLL, others[self._peer_position % len(others)] & 0xFF, raft.term
+            )
             poll.request = number
             poll.part = admin.PIECES
             poll.level = codes.STALE

@@ -2,7 +2,7 @@
 cluster's name:
 
     raftnow/CLUSTER/online             "online", or "offline": then the others may be old
-    raftnow/CLUSTER/database/lamp      the value of the place "lamp"
+    raftnow/CLUSTER/database/lamp      the value of the key "lamp"
     raftnow/CLUSTER/database/lamp/set  send a new value here
     raftnow/CLUSTER/node/3             the state of node 3, as JSON
     raftnow/CLUSTER/leader             the node that leads, or "none"
@@ -18,7 +18,7 @@ from binascii import unhexlify
 from raftnow.firmware.config_values import is_decimal
 from raftnow.firmware.gateway.mqtt import COMMAND_OPTIONS, STATE_OPTIONS, WANTED_MAX, MqttClient
 from raftnow.raft import message as codes
-from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_place, set_command
+from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_key, set_command
 from raftnow.raft.message import const
 from raftnow.raft.results import RESULT_TEXTS
 
@@ -57,7 +57,7 @@ class BrokerConnection:
         self._base = "raftnow/%s/" % level(self._cluster_name)
         self._id = "raftnow_" + identifier(self._cluster_name)
         self.is_online = False  # the broker has accepted the connection
-        self._told = {}  # {place: value}: what we have published, so no more than the database
+        self._told = {}  # {key: value}: what we have published, so no more than the database
         self._index = None  # the broker has the whole database as of this entry
         self._position = 0  # where the search for changed keys continues
         self._stale = []  # [(key, component), or (node id, None)]: retained, and not true
@@ -65,7 +65,7 @@ class BrokerConnection:
         self._resync_ms = 0  # no resync before this time
         self._health = {}  # {node, 0: the leader: [frames heard, silent looks, text sent]}
         self._look_ms = 0
-        self._wanted = []  # changes that came: [(place, text or None if too long, number, time)]
+        self._wanted = []  # changes that came: [(key, text or None if too long, number, time)]
         self._is_proposed = False  # the first of them
         self._ask_ms = 0  # when to propose it again
         will = self._base + "online", "offline"
@@ -99,39 +99,39 @@ class BrokerConnection:
         elif now_ms >= self._look_ms:
             self._look_ms = now_ms + _LOOK_MS
             self._tell_health()
-        elif not self._tell_place():
+        elif not self._tell_key():
             self._reconcile(now_ms)
 
     # What the broker gets.
 
-    def _value(self, place):
-        """The value of `place`. A switch that nobody has used is off."""
-        value = self._replica.machine.values.get(place)
-        if value is None and self._entities.get(place, {}).get("component") == "switch":
+    def _value(self, key):
+        """The value of `key`. A switch that nobody has used is off."""
+        value = self._replica.machine.values.get(key)
+        if value is None and self._entities.get(key, {}).get("component") == "switch":
             return 0
         return value
 
-    def _tell_place(self):
-        """Send the next place that has changed; False at the end of a pass over all of them. The
+    def _tell_key(self):
+        """Send the next key that has changed; False at the end of a pass over all of them. The
         search continues where it stopped, so that a busy key does not starve the others."""
         applied_index = self._replica.raft.applied_index
         if self._index == applied_index:
             return False
         told = self._told
         position = 0
-        for places in (self._replica.machine.values, self._entities, told):
-            for place in places:
+        for keys in (self._replica.machine.values, self._entities, told):
+            for key in keys:
                 position += 1
                 if position <= self._position:
                     continue
-                value = self._value(place)
-                before = told.get(place)
+                value = self._value(key)
+                before = told.get(key)
                 if value != before:
                     if value is None:
-                        del told[place]
+                        del told[key]
                     else:
-                        told[place] = value
-                    self._tell_change(place, before, value)
+                        told[key] = value
+                    self._tell_change(key, before, value)
                     self._position = position
                     return True
         if not self._position:  # positions shift, so only a pass without a change is complete
@@ -162,12 +162,12 @@ class BrokerConnection:
         topic = "%sdatabase/%s" % (self._base, level(key))
         self._client.publish(topic, "" if value is None else str(value))
 
-    def _tell_change(self, place, before, value):
-        """Send `value` of `place`, where the broker has `before`. None: the place is empty."""
-        state = "database/" + level(place)
-        self._publish_value(place, value)
-        component, was = self._component(place, value), self._component(place, before)
-        name = "database_" + identifier(place)
+    def _tell_change(self, key, before, value):
+        """Send `value` of `key`, where the broker has `before`. None: the key is missing."""
+        state = "database/" + level(key)
+        self._publish_value(key, value)
+        component, was = self._component(key, value), self._component(key, before)
+        name = "database_" + identifier(key)
         if was != component and was:
             self._forget(was, name)
         if was == component or not component:
@@ -177,16 +177,16 @@ class BrokerConnection:
             options = {"payload_on": "on", "payload_off": "off"}
         if not component.endswith("sensor"):
             options.update({"command_topic": self._base + state + "/set", "qos": 1})
-        options.update(self._entities.get(place, {}))
+        options.update(self._entities.get(key, {}))
         options.pop("component", None)
-        title = "place %d" % place if isinstance(place, int) else place
+        title = "key %d" % key if isinstance(key, int) else key
         self._describe(component, name, state, title, options)
 
-    def _component(self, place, value):
-        """The kind of entity in Home Assistant; None if the place is empty."""
+    def _component(self, key, value):
+        """The kind of entity in Home Assistant; None if the key is missing."""
         if value is None:
             return None
-        component = self._entities.get(place, {}).get("component")
+        component = self._entities.get(key, {}).get("component")
         if component:
             return component
         if value == "on" or value == "off":
@@ -295,8 +295,8 @@ class BrokerConnection:
         """The broker has `text` at the topic `part`/`name`, perhaps from an earlier gateway.
         Returns an item for `_stale`; None if that is true, or if no gateway can have sent it."""
         try:
-            key, before = place_of(name), typed(None, text)
-            check_place(key)
+            key, before = key_of(name), typed(None, text)
+            check_key(key)
         except ValueError:
             return None
         if level(key) != name:
@@ -334,8 +334,8 @@ class BrokerConnection:
                 raise ValueError(what % (NAME_MAX, TEXT_MAX))
             if not text:
                 raise ValueError("there is no text")
-            place = place_of(name)
-            command = set_command(place, typed(self._replica.machine.values.get(place), text))
+            key = key_of(name)
+            command = set_command(key, typed(self._replica.machine.values.get(key), text))
         except ValueError as error:
             self._finish(str(error))
             return
@@ -352,8 +352,8 @@ class BrokerConnection:
 
 
 def typed(present, text):
-    """The value that `text` means for a place that holds `present`: one of the same type. In an
-    empty place, digits become a number. Raises ValueError."""
+    """The value that `text` means for a key that holds `present`: one of the same type. In an
+    empty key, digits become a number. Raises ValueError."""
     if isinstance(present, str):
         return text
     whole, _, rest = text.strip().partition(".")
@@ -384,8 +384,8 @@ def _percent_encoded(character: str) -> str:
     return "".join(["%%%02X" % byte for byte in character.encode()])
 
 
-def place_of(part):
-    """The place whose `level` is `part`. Raises ValueError."""
+def key_of(part):
+    """The key whose `level` is `part`. Raises ValueError."""
     first, *others = part.encode().split(b"%")
     data = first + b"".join([unhexlify(one[:2]) + one[2:] for one in others])
     name = str(data, "utf-8")

@@ -23,7 +23,7 @@ from raftnow.firmware.config_values import ConfigError, is_decimal, text, whole
 from raftnow.firmware.metadata import GATEWAY, with_field
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
-from raftnow.raft.database import check_place
+from raftnow.raft.database import check_key
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
 
@@ -56,7 +56,7 @@ _AGAIN_MS = const(60_000)  # until a node tries again: by then, the others have 
 
 class Settings:
     """The settings under `gateway`. `wifi`, `wifi_password`: of the router; `broker`: its IP
-    address; `port`; `user`, `password`: of the broker; `entities`: {place: {option: value}}, with
+    address; `port`; `user`, `password`: of the broker; `entities`: {key: {option: value}}, with
     the options of Home Assistant, and `component`; `cluster_name`: the cluster's name. Raises
     ConfigError."""
 
@@ -82,18 +82,18 @@ class Settings:
         self.entities = {}
         entities = values.pop("entities", {})
         for name in entities if isinstance(entities, dict) else [entities]:
-            place = int(name) if isinstance(name, str) and is_decimal(name) else name
+            key = int(name) if isinstance(name, str) and is_decimal(name) else name
             if name is entities or not isinstance(entities[name], dict):
-                raise ConfigError("entities has a table for each place: [gateway.entities.lamp]")
+                raise ConfigError("entities has a table for each key: [gateway.entities.lamp]")
             try:
-                check_place(place)
+                check_key(key)
             except ValueError as error:
                 raise ConfigError("entities: %s" % error)
             component = entities[name].get("component", "sensor")  # it becomes part of a topic
             if not isinstance(component, str) or not component.replace("_", "").isalpha():
                 what = "entities: component is a name like switch or binary_sensor, not %r"
                 raise ConfigError(what % (component,))
-            self.entities[place] = entities[name]
+            self.entities[key] = entities[name]
         for name in values:
             raise ConfigError("unknown setting %r of gateway" % name)
 

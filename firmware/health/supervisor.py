@@ -181,9 +181,9 @@ def _leave_watchdog(timeout_ms):
 def _log(what, tell=None):
     cause = machine.reset_cause()
     cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
-    place = (get_crashes().starts(), clock.now_ms(), cause, what)
+    facts = (get_crashes().starts(), clock.now_ms(), cause, what)
     try:
-        crashes.write("start %d, %d ms, after %s: %s" % place, tell)
+        crashes.write("start %d, %d ms, after %s: %s" % facts, tell)
     except OSError as error:
         print("raftnow: could not write %s: %s" % (crashes.LOG, error))
 

@@ -69,8 +69,8 @@ class Channels:
         self._moved_ms = now_ms - _PAUSE_MS
         self._led_ms = now_ms  # when there was last a leader
         self._visits = 0  # visits left, this one included; 0: we are at home
-        self._place = 3 * raft.me  # each node begins with another channel
-        self._extended = 0  # `_place` of the last visit that was extended
+        self._scan_position = 3 * raft.me  # each node begins with another channel
+        self._extended = 0  # `_scan_position` of the last visit that was extended
         self._due_ms = now_ms + _LOST_MS  # when the next visit begins, or this one ends
         self._collector_ms = None  # when a collector was last heard on our channel
         self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, None: none
@@ -151,10 +151,10 @@ class Channels:
             return
         else:
             self._visits = 1
-        self._place += 1
-        if self._place % CHANNELS + 1 == self.home:
-            self._place += 1
-        if self._radio.tune(self._place % CHANNELS + 1):
+        self._scan_position += 1
+        if self._scan_position % CHANNELS + 1 == self.home:
+            self._scan_position += 1
+        if self._radio.tune(self._scan_position % CHANNELS + 1):
             self._due_ms = now_ms + _VISIT_MS
             self._discover(now_ms)
         else:
@@ -229,8 +229,8 @@ class Channels:
     def stay(self, now_ms):
         """Extend this visit, once: a later generation of the cluster may be here, and was asked
         (firmware.membership.recovery)."""
-        if self._visits and self._extended != self._place:
-            self._extended = self._place
+        if self._visits and self._extended != self._scan_position:
+            self._extended = self._scan_position
             self._due_ms = now_ms + _VISIT_LONG_MS
 
     def _on_discover(self, message, now_ms):

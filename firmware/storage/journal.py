@@ -250,7 +250,7 @@ class Recovery:
             if before is None:
                 break
             if before != self.sequence:
-                raise JournalDamaged("records are missing before %s" % store.place(0))
+                raise JournalDamaged("records are missing before %s" % store.location(0))
         if torn_at is not None:
             store.cut(torn_at)
         return found
@@ -282,9 +282,9 @@ class Recovery:
         if not rest or is_short or _crc(head, rest, length) != unpack_from("<I", rest, length)[0]:
             if store.is_torn(at, is_short):
                 return 0
-            raise JournalDamaged("the record at %s is damaged" % store.place(at))
+            raise JournalDamaged("the record at %s is damaged" % store.location(at))
         if sequence != self.sequence + 1:
-            raise JournalDamaged("records are missing before %s" % store.place(at))
+            raise JournalDamaged("records are missing before %s" % store.location(at))
         self.sequence = sequence
         self._restore(kind, rest[:length], found, at)
         if mark != _MARK:
@@ -293,12 +293,12 @@ class Recovery:
 
     def _restore(self, kind, payload, found, at):
         if kind not in SIZES:
-            raise JournalDamaged("unknown record type %d at %s" % (kind, self.store.place(at)))
+            raise JournalDamaged("unknown record type %d at %s" % (kind, self.store.location(at)))
         least, most = SIZES[kind]
         if not least <= len(payload) <= most:
             raise JournalDamaged(
                 "the record at %s has %d bytes, type %d has %d to %d"
-                % (self.store.place(at), len(payload), kind, least, most)
+                % (self.store.location(at), len(payload), kind, least, most)
             )
         if kind == _HARD_STATE:
             found.term, found.vote = self._numbers("<II", payload, at)
@@ -310,36 +310,36 @@ class Recovery:
             self.generation = self._numbers("<H", payload, at)[0]
         elif kind == _ENTRIES:
             index, term, entry_kind = self._numbers("<IIB", payload, at)
-            place = index - (0 if found.snapshot is None else found.snapshot.index)
-            if not 1 <= place <= len(found.entries) + 1:
+            position = index - (0 if found.snapshot is None else found.snapshot.index)
+            if not 1 <= position <= len(found.entries) + 1:
                 raise JournalDamaged(
-                    "entry %d at %s leaves a gap in the log" % (index, self.store.place(at))
+                    "entry %d at %s leaves a gap in the log" % (index, self.store.location(at))
                 )
             if entry_kind > SHARED:
                 raise JournalDamaged(
-                    "the entry at %s is of unknown kind %d" % (self.store.place(at), entry_kind)
+                    "the entry at %s is of unknown kind %d" % (self.store.location(at), entry_kind)
                 )
-            while len(found.entries) >= place:
+            while len(found.entries) >= position:
                 found.entries.pop()
             start = 9
             while start < len(payload):
                 end = start + 1 + payload[start]
                 if end > len(payload):
-                    raise JournalDamaged("an entry at %s is too long" % self.store.place(at))
+                    raise JournalDamaged("an entry at %s is too long" % self.store.location(at))
                 found.entries.append((term, entry_kind, payload[start + 1 : end]))
                 start = end
         elif kind == SNAPSHOT:
             index, term, total, offset = self._numbers("<IIHH", payload, at)
             if index < (1 if found.snapshot is None else found.snapshot.index):
                 raise JournalDamaged(
-                    "the snapshot at %s replaces no entries" % self.store.place(at)
+                    "the snapshot at %s replaces no entries" % self.store.location(at)
                 )
             if offset == 0:
                 self._coming_index = index
                 self._coming = bytearray()
             coming = self._coming
             if coming is None or self._coming_index != index or offset != len(coming):
-                raise JournalDamaged("the snapshot at %s has a gap" % self.store.place(at))
+                raise JournalDamaged("the snapshot at %s has a gap" % self.store.location(at))
             coming.extend(payload[12:])
             if len(coming) >= total:
                 self._coming = None
@@ -350,7 +350,7 @@ class Recovery:
         numbers = unpack_from(layout, payload)
         if max(numbers) >= COUNTER_LIMIT:
             raise JournalDamaged(
-                "a number in the record at %s is beyond 2**30" % self.store.place(at)
+                "a number in the record at %s is beyond 2**30" % self.store.location(at)
             )
         return numbers
 
@@ -358,12 +358,12 @@ class Recovery:
 def _install_snapshot(found, snapshot):
     """Entries after the snapshot stay if the log has the snapshot's last entry (Figure 13, 6 and
     7)."""
-    place = snapshot.index - (0 if found.snapshot is None else found.snapshot.index)
+    position = snapshot.index - (0 if found.snapshot is None else found.snapshot.index)
     entries = found.entries
-    # `place` is 0 if the same snapshot is written again: then all entries stay.
-    if place and (place > len(entries) or entries[place - 1][0] != snapshot.term):
-        place = len(entries)
-    found.entries = entries[place:]
+    # `position` is 0 if the same snapshot is written again: then all entries stay.
+    if position and (position > len(entries) or entries[position - 1][0] != snapshot.term):
+        position = len(entries)
+    found.entries = entries[position:]
     found.snapshot = snapshot
 
 

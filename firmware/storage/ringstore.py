@@ -84,7 +84,7 @@ class RingStore(Store):
         self._length = 0  # bytes of all records in `_run`
         self._small = bytearray(len(_BLANK))
         self._view = memoryview(self._small)
-        self._part = 0  # place in `_chain` of the sector that is being read
+        self._part = 0  # position in `_chain` of the sector that is being read
         self._buffer = None  # contents of that sector
         self._pos = 0  # where in `_buffer` the next read begins
         self._end = 0  # where in `_buffer` the records end, and only blank bytes follow
@@ -225,7 +225,7 @@ class RingStore(Store):
         self._befores = []
         return None
 
-    def place(self, at):
+    def location(self, at):
         """Where byte `at` of this part is, for people."""
         if not self._chain:
             return "the empty journal"

@@ -63,9 +63,9 @@ def run(port, host, udp_port, on_progress, until=lambda: False):
                 unwrapped = unwrap(piece)
                 if unwrapped is not None:
                     last, address = unwrapped[0] or last, unwrapped[1]
-                    place = socket.inet_ntoa(address[:4]), int.from_bytes(address[4:], "big")
+                    destination = socket.inet_ntoa(address[:4]), int.from_bytes(address[4:], "big")
                     with contextlib.suppress(OSError):
-                        udp.sendto(last, place)
+                        udp.sendto(last, destination)
                 elif piece.strip():
                     on_progress(piece.decode(errors="replace").strip())
             if not last and asked_s and time.monotonic() - asked_s > _SILENT_S:

@@ -23,7 +23,7 @@ from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, DATABA
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.firmware.apps.app_files import FREE_IN_PIECE
 from raftnow.host_ui.client.commands import Commands
-from raftnow.host_ui.client.database import CHANGES, Place, Value, command_text
+from raftnow.host_ui.client.database import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
 from raftnow.host_ui.client.reads import REACHABLE_MS, Reads
@@ -162,7 +162,7 @@ class Client:
         return self._commands.finished()
 
     def databases(self) -> dict[int, tuple]:
-        """{node: (applied index, {place: value})}: the last complete database of each node."""
+        """{node: (applied index, {key: value})}: the last complete database of each node."""
         return {n: seen.database for n, seen in sorted(self.nodes.items()) if seen.database}
 
     def tick(self, now_ms: int) -> None:
@@ -181,20 +181,20 @@ class Client:
             self._receive(record, now_ms)
 
     def ask(
-        self, what: str, node: int | None, place: Place, values: Sequence[Value], now_ms: int
+        self, what: str, node: int | None, key: Key, values: Sequence[Value], now_ms: int
     ) -> Command:
         """Send a change to node `node`; return its Command. `what`: one of CHANGES. `values`: (new
         value) of a set, (number to add) of an add, (expected value, new value) of a cas.
 
         `node` None: any node. If the node that was asked dies, another one is asked; the change
-        is still applied only once. Raises ValueError, with a sentence for the user, if the place or
+        is still applied only once. Raises ValueError, with a sentence for the user, if the key or
         a value is not allowed.
         """
-        return self.change(node, CHANGES[what](place, *values), now_ms)
+        return self.change(node, CHANGES[what](key, *values), now_ms)
 
-    def set(self, node: int | None, place: Place, value: Value, now_ms: int) -> Command:
-        """Set `place` to `value`, as `ask`."""
-        return self.ask("set", node, place, (value,), now_ms)
+    def set(self, node: int | None, key: Key, value: Value, now_ms: int) -> Command:
+        """Set `key` to `value`, as `ask`."""
+        return self.ask("set", node, key, (value,), now_ms)
 
     def change(self, node: int | None, data: bytes, now_ms: int) -> Command:
         """Send `data`, a command of the state machine, to node `node`, as `ask`."""

@@ -1,4 +1,4 @@
-"""The database (raft/database.py) for people: places, values and commands as text."""
+"""The database (raft/database.py) for people: keys, values and commands as text."""
 
 import json
 import re
@@ -18,10 +18,10 @@ from raftnow.raft.database import (
 from raftnow.raft.message import COMMAND, CONFIGURATION, NOOP, OPEN_SESSION, SESSION_COMMAND, SHARED
 from raftnow.raft.sessions import commands_offset
 
-Place = int | str  # its number or name
+Key = int | str  # its number or name
 Value = int | str | None  # None: nothing is there
 
-# The changes of a place, and the function that makes the command.
+# The changes of a key, and the function that makes the command.
 CHANGES = {"set": set_command, "add": add_command, "cas": cas_command, "delete": delete_command}
 # Entries that do not come from a client, in words.
 OWN_ENTRIES = {
@@ -43,9 +43,9 @@ def database_of(image: bytes) -> Database:
     return database
 
 
-def contents(database: Database) -> dict[Place, Value]:
-    """{place: value}, in order: first the places with a number, then those with a name."""
-    return {place: database.values[place] for place in database.places()}
+def contents(database: Database) -> dict[Key, Value]:
+    """{key: value}, in order: first the keys with a number, then those with a name."""
+    return {key: database.values[key] for key in database.keys()}
 
 
 # Commands.
@@ -61,17 +61,17 @@ def commands_of(kind, data):
         at += 1 + data[at]
 
 
-def parsed_command(command: bytes) -> tuple[str, Place, tuple] | None:
-    """(one of CHANGES, place, values) of a command; None if it is damaged."""
+def parsed_command(command: bytes) -> tuple[str, Key, tuple] | None:
+    """(one of CHANGES, key, values) of a command; None if it is damaged."""
     parts = parse(command)
     if parts is None:
         return None
-    op, place, expected, value, _ = parts
+    op, key, expected, value, _ = parts
     if op == CAS:
-        return "cas", place, (expected, value)
+        return "cas", key, (expected, value)
     if value is None:
-        return "delete", place, ()
-    return "add" if op == ADD else "set", place, (value,)
+        return "delete", key, ()
+    return "add" if op == ADD else "set", key, (value,)
 
 
 def command_text(command: bytes) -> str:
@@ -79,12 +79,12 @@ def command_text(command: bytes) -> str:
     spelled = parsed_command(command)
     if spelled is None:
         return "command " + bytes(command).hex()
-    what, place, values = spelled
+    what, key, values = spelled
     if what == "add":
-        return "add %d to %s" % (*values, place_text(place))
-    text = "delete %s" % place_text(place)
+        return "add %d to %s" % (*values, key_text(key))
+    text = "delete %s" % key_text(key)
     if values and values[-1] is not None:
-        text = "set %s to %s" % (place_text(place), value_text(values[-1]))
+        text = "set %s to %s" % (key_text(key), value_text(values[-1]))
     return text + (" if it is %s" % value_text(values[0]) if what == "cas" else "")
 
 
@@ -97,16 +97,16 @@ def entry_text(kind: int, data: bytes) -> str:
 # What people type and read.
 
 
-def read_place(text: str) -> Place:
-    """The place that a person has typed. Raises ValueError."""
-    place = int(text) if re.fullmatch("[0-9]+", text) else text
-    delete_command(place)
-    return place
+def read_key(text: str) -> Key:
+    """The key that a person has typed. Raises ValueError."""
+    key = int(text) if re.fullmatch("[0-9]+", text) else text
+    delete_command(key)
+    return key
 
 
 def read_values(what: str, present: Value, *texts: str) -> list[Value]:
     """The values of a change (one of CHANGES) from `texts` that a person or another client has
-    written. The place holds `present`, and keeps its type. In an empty place, digits become a
+    written. The key holds `present`, and keeps its type. In a missing key, digits become a
     number. Raises ValueError."""
     names = ("expected value", "value")[-len(texts) :]
     return [_read(what, present, *one) for one in zip(names, texts, strict=False)]
@@ -125,27 +125,27 @@ def _read(what, present, name, text):
         why = "%s must be a whole number%s, not “%s”%s"
         there, mend = "", ""
         if what != "add":
-            there, mend = ", as there is one (%d)" % present, ": for a text, delete the place first"
+            there, mend = ", as there is one (%d)" % present, ": for a text, delete the key first"
         raise ValueError(why % (name, there, text, mend)) from None
 
 
 def value_text(value: Value) -> str:
-    """A value, or the name of a place, in a sentence: 34, "on", nothing."""
+    """A value, or the name of a key, in a sentence: 34, "on", nothing."""
     if value is None:
         return _NOTHING
     return printable(json.dumps(value, ensure_ascii=False))
 
 
-def place_text(place: Place) -> str:
-    """A place in a sentence."""
-    return "place %d" % place if isinstance(place, int) else value_text(place)
+def key_text(key: Key) -> str:
+    """A key in a sentence."""
+    return "key %d" % key if isinstance(key, int) else value_text(key)
 
 
-def change_text(place: Place, before: Value, after: Value) -> str:
-    """How a place has changed, in words."""
+def change_text(key: Key, before: Value, after: Value) -> str:
+    """How a key has changed, in words."""
     if before == after:
-        return "the place had this value already"
-    return "%s: %s → %s" % (place_text(place), value_text(before), value_text(after))
+        return "the key had this value already"
+    return "%s: %s → %s" % (key_text(key), value_text(before), value_text(after))
 
 
 def shortened(text: str, most: int = 18) -> str:

@@ -329,14 +329,14 @@ class Link:
         if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
             raise LinkError(self.diagnosis() or "no node answers: 'raftnow status' says what to do")
 
-    def ask(self, what, node, place, values, timeout_s):
-        """Change `place`, as `change` (`what` and `values`: see Client.ask). Raises ValueError if
-        the place or a value is not allowed."""
-        return self.change(node, CHANGES[what](place, *values), timeout_s)
+    def ask(self, what, node, key, values, timeout_s):
+        """Change `key`, as `change` (`what` and `values`: see Client.ask). Raises ValueError if
+        the key or a value is not allowed."""
+        return self.change(node, CHANGES[what](key, *values), timeout_s)
 
-    def set(self, node, place, value, timeout_s):
-        """Set `place` to `value`, as `change`."""
-        return self.ask("set", node, place, (value,), timeout_s)
+    def set(self, node, key, value, timeout_s):
+        """Set `key` to `value`, as `change`."""
+        return self.ask("set", node, key, (value,), timeout_s)
 
     def change(self, node, data, timeout_s):
         """Send `data`, a command of the state machine, to node `node` (None: any node); wait for
@@ -449,5 +449,5 @@ class Link:
             )
 
     def databases(self):
-        """{node: (applied index, {place: value})}: the last complete database of each node."""
+        """{node: (applied index, {key: value})}: the last complete database of each node."""
         return self.client.databases()

@@ -57,7 +57,7 @@ class KnownNode:
     last_seen_ms: int = 0
     stated: tuple | None = None  # (applied index, digest or None) that the node stated last
     known: tuple | None = None  # (applied index, digest) of `database`
-    database: tuple | None = None  # (applied index, {place: value})
+    database: tuple | None = None  # (applied index, {key: value})
     answer_length: int = FRAME_MAX
     poll: Reading | None = None  # the last one
     polled_ms: int = -EVERY_MS

@@ -21,7 +21,7 @@ class Lesson:
     """The scenario `name`, which `player` shows. It pauses at the question until the user has
     answered Yes or No. Then it goes on, and shows the right answer.
 
-    `number`: the place in LESSONS, from 1 on; 0: another scenario. `following`: the next lesson.
+    `number`: the position in LESSONS, from 1 on; 0: another scenario. `following`: the next lesson.
     """
 
     def __init__(self, name: str, player: Player):

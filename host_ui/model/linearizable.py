@@ -2,9 +2,9 @@
 
 Linearizable (Herlihy & Wing, 1990) means: there is an order of all operations that explains every
 answer, and each operation took effect between its call and its return. If that is true for each
-place alone, it is true for the whole history, so each place is checked alone. The search of Wing
+key alone, it is true for the whole history, so each key is checked alone. The search of Wing
 and Gong (1993) tries each operation that may have been next. As Lowe (2017) proposed, it remembers
-the states that it has seen. After `states_max` states, it gives up, and the place is "undecided".
+the states that it has seen. After `states_max` states, it gives up, and the key is "undecided".
 
 An operation with an indeterminate result may take effect at any time after its call, or never. One
 that was rejected had no effect. MISMATCH, OVERFLOW and NOT_A_NUMBER are answers of the state
@@ -15,7 +15,7 @@ state than in the read before.
 
 A history as text:
 
-    # called and returned (us), client, operation, place, arguments, result
+    # called and returned (us), client, operation, key, arguments, result
     1000 2500 viewer set 3 34 committed
     1200 - cli cas 3 34 35 indeterminate
     4000 4700 cli cas 3 34 36 mismatch
@@ -33,7 +33,7 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from operator import attrgetter
 
-from raftnow.host_ui.client.database import Place, Value, value_text
+from raftnow.host_ui.client.database import Key, Value, value_text
 from raftnow.raft.database import Database
 from raftnow.raft.message import (
     COMMITTED,
@@ -62,35 +62,35 @@ class Operation:
     """One operation of a client, and its answer.
 
     `client`: one word. `kind`: set, add, cas, delete or read. `arguments`: the value of a set, the
-    number of an add, the expected and the new value of a cas. `place`: None: a read of the whole
+    number of an add, the expected and the new value of a cas. `key`: None: a read of the whole
     database. `code` (raft/message.py): if it is INDETERMINATE, `returned_us` is None; from REJECTED
-    on, the operation had no effect. `value`: the result of a read; {place: value} for the whole
-    database. Values are int, str, or None for an empty place. With `level` STALE, `node` is the one
+    on, the operation had no effect. `value`: the result of a read; {key: value} for the whole
+    database. Values are int, str, or None for a missing key. With `level` STALE, `node` is the one
     that answered, and `boot` counts its restarts.
     """
 
     client: str
     kind: str
-    place: Place | None = None
+    key: Key | None = None
     arguments: tuple = ()
     called_us: int
     returned_us: int | None
     code: int = COMMITTED
-    value: Value | dict[Place, Value] = None
+    value: Value | dict[Key, Value] = None
     level: int = LINEARIZABLE
     node: int = 0
     boot: int = 0
 
     @property
-    def database(self) -> dict[Place, Value]:
+    def database(self) -> dict[Key, Value]:
         """The result of a read of the whole database."""
         assert isinstance(self.value, dict)
         return self.value
 
     def __str__(self):
         returned_us = "-" if self.returned_us is None else self.returned_us
-        place = "all" if self.place is None else value_text(self.place)
-        words = [self.called_us, returned_us, self.client, self.kind, place]
+        key = "all" if self.key is None else value_text(self.key)
+        words = [self.called_us, returned_us, self.client, self.kind, key]
         words += map(value_text, self.arguments)
         if self.kind != "read":
             words.append(_CODE_WORDS.get(self.code) or "no %d" % self.code)
@@ -98,7 +98,7 @@ class Operation:
             words.append("stale %d/%d" % (self.node, self.boot))
         elif self.level == LEASE:
             words.append("lease")
-        if self.kind == "read" and self.place is None:
+        if self.kind == "read" and self.key is None:
             words += [
                 "=",
                 *("%s=%s" % (value_text(c), value_text(v)) for c, v in self.database.items()),
@@ -121,15 +121,15 @@ class History:
 
 @dataclass(slots=True)
 class Violation:
-    """No order explains the answers for `place`, up to the return of the last of `operations`."""
+    """No order explains the answers for `key`, up to the return of the last of `operations`."""
 
-    place: Place
+    key: Key
     operations: list[Operation]
 
     def lines(self) -> Iterator[str]:
         """The explanation, line by line."""
-        yield "place %s: no order explains all answers, up to the last of these:" % value_text(
-            self.place
+        yield "key %s: no order explains all answers, up to the last of these:" % value_text(
+            self.key
         )
         for operation in self.operations:
             yield "  %s" % operation
@@ -137,10 +137,10 @@ class Violation:
 
 @dataclass(slots=True)
 class Verdict:
-    """`violations`: at most one for each place. `undecided`: places with too many states."""
+    """`violations`: at most one for each key. `undecided`: keys with too many states."""
 
     violations: list[Violation] = field(default_factory=list)
-    undecided: list[Place] = field(default_factory=list)
+    undecided: list[Key] = field(default_factory=list)
     states: int = 0
 
     @property
@@ -151,45 +151,45 @@ class Verdict:
         """What is wrong, line by line."""
         for violation in self.violations:
             yield from violation.lines()
-        for place in self.undecided:
-            yield "place %s is undecided: there are too many possible orders" % value_text(place)
+        for key in self.undecided:
+            yield "key %s is undecided: there are too many possible orders" % value_text(key)
 
 
 def check(history: History, states_max: int = STATES_MAX) -> Verdict:
-    """Check `history`; `states_max`: for each place."""
+    """Check `history`; `states_max`: for each key."""
     verdict = Verdict()
     first = Database().values
-    for place, operations in by_place(history).items():
+    for key, operations in by_key(history).items():
         # A rejected operation had no effect.
         steps = [_Step.of(one) for one in operations if one.code in _CODE_WORDS]
-        found = _Search(steps, first.get(place), states_max)
+        found = _Search(steps, first.get(key), states_max)
         verdict.states += found.states
         if found.ok is None:
-            verdict.undecided.append(place)
+            verdict.undecided.append(key)
         elif not found.ok:
             last = found.ends[found.stuck]
             before = [s.operation for s in steps if s.called <= last.returned and s is not last]
             before.sort(key=attrgetter("called_us"))
             shown = [*before[1 - SHOWN_MAX :], last.operation]
-            verdict.violations.append(Violation(place, shown))
+            verdict.violations.append(Violation(key, shown))
     return verdict
 
 
-def by_place(history: History) -> dict[Place, list[Operation]]:
-    """The operations on each place. A read of the whole database counts as a read of each place."""
-    reads = [one for one in history.operations if one.place is None]
-    found = {place: [] for read in reads for place in read.database}
+def by_key(history: History) -> dict[Key, list[Operation]]:
+    """The operations on each key. A read of the whole database counts as a read of each key."""
+    reads = [one for one in history.operations if one.key is None]
+    found = {key: [] for read in reads for key in read.database}
     for one in history.operations:
-        if one.place is not None:
-            found.setdefault(one.place, []).append(one)
-    for place, operations in found.items():
+        if one.key is not None:
+            found.setdefault(one.key, []).append(one)
+    for key, operations in found.items():
         for read in reads:
-            operations.append(replace(read, place=place, value=read.database.get(place)))
+            operations.append(replace(read, key=key, value=read.database.get(key)))
     return found
 
 
 def value_after(kind: str, arguments: tuple, present: object) -> tuple[object, int]:
-    """(value, code) after a change of a place with the value `present`. The rules are those of
+    """(value, code) after a change of a key with the value `present`. The rules are those of
     raft/database.py, without its limit of size."""
     if kind == "set":
         return arguments[0], COMMITTED
@@ -232,7 +232,7 @@ class _Step:
         return o.kind, o.arguments, o.code, o.value
 
     def after(self, value: object) -> object:
-        """The value of the place after this operation, if it was `value` before; _IMPOSSIBLE if the
+        """The value of the key after this operation, if it was `value` before; _IMPOSSIBLE if the
         client would have got another answer."""
         asked = self.operation
         if asked.kind == "read":
@@ -246,7 +246,7 @@ class _Step:
 
 
 class _Search:
-    """Searches an order of `steps` on a place that has `value` at first.
+    """Searches an order of `steps` on a key that has `value` at first.
 
     `ok`: True if there is one, False if not, None after too many `states`. `stuck`: the return that
     no order can explain.
@@ -262,7 +262,7 @@ class _Search:
         self.states = 0
         self.stuck = 0
         self._lines = _lines(s for s in self.ends if s.stale)
-        self._place = {
+        self._position = {
             s: (n, at) for n, line in enumerate(self._lines) for at, s in enumerate(line)
         }
         self._open = self._under_way(steps)
@@ -313,8 +313,8 @@ class _Search:
             end = self.ends[at]
             early = early.union(s for s in self._open[at] if not s.changes and s.fits(value))
             if end.stale:
-                number, place = self._place[end]
-                if seen[number] <= place:
+                number, position = self._position[end]
+                if seen[number] <= position:
                     break
             elif end not in early:
                 break

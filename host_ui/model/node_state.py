@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from raftnow.host_ui.client.database import Place, Value
+from raftnow.host_ui.client.database import Key, Value
 from raftnow.host_ui.model.logs import Log
 from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.raft.names import ROLE_NAMES
@@ -30,9 +30,9 @@ class NodeState:
     commit_index: int | None = None
     applied_index: int | None = None
     digest: int | None = None
-    database: dict[Place, Value] | None = None  # after entry `values_index`
+    database: dict[Key, Value] | None = None  # after entry `values_index`
     values_index: int | None = None
-    changed_ms: dict[Place, int] = field(default_factory=dict)  # place: when its value changed
+    changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
     heap: int | None = None  # bytes free
     uptime_s: int | None = None
     rssi: int | None = None  # dBm, at the collector

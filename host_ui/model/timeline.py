@@ -110,8 +110,8 @@ class History:
         """The first event after `at_ms`, or with `back` the last one before; None if there is
         none."""
         bisect = bisect_left if back else bisect_right
-        place = bisect(self.events, at_ms, key=lambda event: event.at_ms) - back
-        return self.events[place] if 0 <= place < len(self.events) else None
+        position = bisect(self.events, at_ms, key=lambda event: event.at_ms) - back
+        return self.events[position] if 0 <= position < len(self.events) else None
 
 
 class Live(History):
@@ -247,8 +247,8 @@ class Cursor:
         first = history.copies[0].number
         wanted = max(first, min(self.number + items, history.count))
         if wanted < self.number or self.number < first:
-            place = bisect_right(history.copies, wanted, key=lambda copy: copy.number)
-            self._begin_at(history.copies[place - 1])
+            position = bisect_right(history.copies, wanted, key=lambda copy: copy.number)
+            self._begin_at(history.copies[position - 1])
         while self.number < wanted:
             self._take(history.item(self.number + 1))
 

@@ -91,8 +91,8 @@ class TraceChecker:
         message = heard.message
         if message is None or message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
             return ()
-        place = message.sender, message.epoch, message.seq
-        source = Source(heard.at_ms, *place, message.type, message.count)
+        origin = message.sender, message.epoch, message.seq
+        source = Source(heard.at_ms, *origin, message.type, message.count)
         self.now_ms = heard.at_ms
         before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:

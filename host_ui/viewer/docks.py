@@ -24,7 +24,7 @@ def is_seen(widget: QWidget) -> bool:
 
 
 class Docks:
-    """The docks of `window` with `panels` (by name). Their places are kept in `preferences`."""
+    """The docks of `window` with `panels` (by name). Their positions are kept in `preferences`."""
 
     def __init__(self, window: QMainWindow, panels: dict[str, QWidget], preferences: Preferences):
         self._window = window

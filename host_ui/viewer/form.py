@@ -1,4 +1,4 @@
-"""The form below the database: it changes a place, and shows the steps of that change."""
+"""The form below the database: it changes a key, and shows the steps of that change."""
 
 from collections.abc import Callable
 
@@ -15,7 +15,7 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client import requests
-from raftnow.host_ui.client.database import Place, read_place, read_values, whole_number
+from raftnow.host_ui.client.database import Key, read_key, read_values, whole_number
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.progress import steps
@@ -28,10 +28,10 @@ COLOURS = {requests.DONE: "good", requests.REFUSED: "bad", requests.STATE_INDETE
 SET, ADD, CAS, DELETE = "set", "add", "set if", "delete"
 # {kind of change: explanation}
 WHAT = {
-    SET: "Set the place to this value.",
-    ADD: "Add this number to the number in the place. -1 makes it smaller.",
-    CAS: "Set the place only if it has the value that you expect (compare-and-set).",
-    DELETE: "Delete the place and its value.",
+    SET: "Set the key to this value.",
+    ADD: "Add this number to the value of the key. -1 makes it smaller.",
+    CAS: "Set the key only if it has the value that you expect (compare-and-set).",
+    DELETE: "Delete the key and its value.",
 }
 
 
@@ -48,8 +48,8 @@ class Form(QWidget):
         self.what.addItems(WHAT)
         self.what.setAccessibleName("change")
         self.what.currentTextChanged.connect(self._choose)
-        self.place = self._field("place", "lamp", "A number, or a name of at most 32 letters.")
-        tip = "If the place has another value, nothing changes. For an empty place, type: nothing"
+        self.key = self._field("key", "lamp", "A number, or a name of at most 32 letters.")
+        tip = "If the key has another value, nothing changes. For a missing key, type: nothing"
         self.expected = self._field("if it is", "34", tip)
         tip = "A whole number, or a text of at most 128 letters. A number stays a number."
         self.value = self._field("value", "34", tip)
@@ -83,7 +83,7 @@ class Form(QWidget):
         grid.setHorizontalSpacing(theme.GAP)
         grid.setVerticalSpacing(2)
         self._labels = {}
-        fields = (self.what, self.place, self.expected, self.value, self.node)
+        fields = (self.what, self.key, self.expected, self.value, self.node)
         for column, field in enumerate(fields):
             label = self._labels[field] = QLabel(field.accessibleName())
             label.setObjectName("dim")
@@ -105,9 +105,9 @@ class Form(QWidget):
             field.setVisible(is_shown)
             self._labels[field].setVisible(is_shown)
 
-    def fill(self, place: Place) -> None:
-        """The user has clicked `place`: fill it in, and go to the value."""
-        self.place.setText(str(place))
+    def fill(self, key: Key) -> None:
+        """The user has clicked `key`: fill it in, and go to the value."""
+        self.key.setText(str(key))
         self.value.setFocus()
         self.value.selectAll()
 
@@ -122,7 +122,7 @@ class Form(QWidget):
         except ValueError as error:
             self.command = None
             text = str(error)
-            fields = {"node": self.node, "place": self.place, "expected": self.expected}
+            fields = {"node": self.node, "key": self.key, "expected": self.expected}
             named = [f for name, f in fields.items() if text.removeprefix("a ").startswith(name)]
             self._mark(named[0] if named else self.value)
             self._show_text("✕  " + text, "bad")
@@ -131,14 +131,14 @@ class Form(QWidget):
     def _submit(self) -> None:
         what = self.what.currentText()
         node = self._node()
-        place = read_place(_given(self.place, "place"))
+        key = read_key(_given(self.key, "key"))
         newest = self._model.reference()
-        present = newest and newest[1].get(place)
+        present = newest and newest[1].get(key)
         texts = [_given(self.expected, "expected value")] if what == CAS else []
         texts += [_given(self.value, "value")] if what != DELETE else []
         what = "cas" if what == CAS else what
         values = read_values(what, present, *texts)
-        self.command = self._link.client.ask(what, node, place, values, self._link.now_ms())
+        self.command = self._link.client.ask(what, node, key, values, self._link.now_ms())
         self._link.flush()
 
     def _node(self) -> int | None:
@@ -162,7 +162,7 @@ class Form(QWidget):
     def refresh(self) -> None:
         """Show the state of the last change."""
         letters = self.fontMetrics()  # the user may have changed their size
-        for field in (self.place, self.expected, self.value, self.node):
+        for field in (self.key, self.expected, self.value, self.node):
             field.setMinimumWidth(letters.horizontalAdvance("leader") + 24)
         self.result.setMinimumHeight(3 * letters.height())
         command = self.command
@@ -176,7 +176,7 @@ class Form(QWidget):
         self._show_text(text, COLOURS.get(command.state, "text"))
 
     def _mark(self, wrong: QLineEdit | None) -> None:
-        for field in (self.node, self.place, self.expected, self.value):
+        for field in (self.node, self.key, self.expected, self.value):
             field.setProperty("wrong", field is wrong)
             style = not_null(field.style())
             style.unpolish(field)

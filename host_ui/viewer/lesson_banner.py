@@ -39,9 +39,9 @@ class LessonBanner(Banner):
         for one in (yes, no):
             one.setVisible(lesson.asks)
         following.setVisible(not lesson.asks and lesson.following is not None)
-        place = f" &nbsp;({lesson.number} of {len(LESSONS)})" if lesson.number else ""
+        position = f" &nbsp;({lesson.number} of {len(LESSONS)})" if lesson.number else ""
         answer, rest = (escape(text, quote=False) for text in lesson.text)
         answer = f"<b>{answer}</b>" if answer else ""
-        self.show_text(f"<b>{escape(lesson.title, quote=False)}</b>{place}<br>{answer}{rest}", 3)
+        self.show_text(f"<b>{escape(lesson.title, quote=False)}</b>{position}<br>{answer}{rest}", 3)
         if lesson.hold():
             yes.setFocus()  # to answer by keyboard

@@ -84,7 +84,7 @@ class MovingMarks:
     def at(
         self, now_ms: float, points: dict[int, QPointF], host: QPointF, edge: float
     ) -> Iterator[tuple[Mark, QPointF, float]]:
-        """Yield (mark, place, opacity from 0 to 1) of each mark. `points`: the middle of each
+        """Yield (mark, position, opacity from 0 to 1) of each mark. `points`: the middle of each
         node; marks start and end `edge` px away from it."""
         while self._marks and now_ms - self._marks[0][0].at_ms >= MOVING_MS:
             self._marks.popleft()

@@ -29,13 +29,13 @@ class Parts:
 
     def __init__(self, touch: Callable[[int, int, float], object]):
         self._touch = touch
-        self._places: list[tuple[QRectF, int, dict]] = []  # (box, node, part) of each
+        self._areas: list[tuple[QRectF, int, dict]] = []  # (box, node, part) of each
         self._held: tuple[QRectF, int, dict] | None = None  # the part under the mouse button
         self._stays = False  # True: the button stays pressed
 
     def begin(self) -> None:
         """Start a new repaint."""
-        self._places.clear()
+        self._areas.clear()
 
     def paint(self, painter: QPainter, seen: SceneNode, top: QPointF, space: float) -> None:
         """Draw the parts of a node in a row below `top`, at most `space` px wide."""
@@ -58,8 +58,8 @@ class Parts:
                 painter.setPen(QColor(look.dim))
                 beside = QRectF(box.right() + 4, box.top(), own - box.width(), HIGH)
                 painter.drawText(beside, Qt.AlignmentFlag.AlignCenter, label)
-            place = QRectF(top + box.topLeft() * size, box.size() * size)
-            self._places.append((place, seen.node_id, part))
+            area = QRectF(top + box.topLeft() * size, box.size() * size)
+            self._areas.append((area, seen.node_id, part))
             left += own + GAP
         painter.restore()
 
@@ -99,9 +99,9 @@ class Parts:
     # Mouse.
 
     def _at(self, point):
-        for place in self._places:
-            if place[0].adjusted(-4, -4, 4, 4).contains(point):
-                return place
+        for area in self._areas:
+            if area[0].adjusted(-4, -4, 4, 4).contains(point):
+                return area
         return None
 
     def press(self, point: QPointF, stays: bool = False) -> bool:
@@ -139,8 +139,8 @@ class Parts:
 
     def words(self, point: QPointF) -> str:
         """The tooltip at `point`; "": none."""
-        place = self._at(point)
-        return f"pin {place[2]['pin']}: {WORDS[place[2]['kind']]}" if place else ""
+        area = self._at(point)
+        return f"pin {area[2]['pin']}: {WORDS[area[2]['kind']]}" if area else ""
 
 
 def _width(part):

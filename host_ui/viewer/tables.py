@@ -12,7 +12,7 @@ from PyQt6.QtWidgets import (
     QTableWidgetItem,
 )
 
-from raftnow.host_ui.client.database import entry_text, place_text, shortened, value_text
+from raftnow.host_ui.client.database import entry_text, key_text, shortened, value_text
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import ROLE_SIGNS, NodeState
@@ -224,35 +224,33 @@ def _fact(model, node, tip, read) -> Cell:
 
 
 def of_databases(model: Model, now_ms: float) -> list[Line]:
-    """A row for each place, a column for each node. A value that differs from the newest database
+    """A row for each key, a column for each node. A value that differs from the newest database
     has a sign and a colour."""
     newest = model.reference()
-    places = model.places()
-    if not places:
+    keys = model.keys()
+    if not keys:
         why = "The database is empty." if newest else "No node has sent its database yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
     lines = []
-    for place in places:
-        cells = [
-            _held(model, model.nodes[node], place, newest, now_ms) for node in model.node_ids()
-        ]
-        name = shortened(printable(str(place)))
-        lines.append(Line(name, f"{place_text(place)}; click to change", cells))
+    for key in keys:
+        cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
+        name = shortened(printable(str(key)))
+        lines.append(Line(name, f"{key_text(key)}; click to change", cells))
     return lines
 
 
-def _held(model, node, place, newest, now_ms) -> Cell:
+def _held(model, node, key, newest, now_ms) -> Cell:
     if node.database is None:
         return Cell(UNKNOWN, "this node has not sent its database yet", "dim", "field")
-    value = node.database.get(place)
+    value = node.database.get(key)
     text = NOTHING if value is None else printable(str(value))
     tip = f"{value_text(value)}, after entry {node.values_index}"
     if not isinstance(value, int):
         text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
-    ground = "fresh" if now_ms - node.changed_ms.get(place, -FRESH_MS) < FRESH_MS else "field"
-    if model.differs(node.node_id, place, newest[1]):
+    ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
+    if model.differs(node.node_id, key, newest[1]):
         text, ground = f"≠ {text}", "differs"
-        tip += f"; the newest database, after {newest[0]}, has {value_text(newest[1].get(place))}"
+        tip += f"; the newest database, after {newest[0]}, has {value_text(newest[1].get(key))}"
     return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
 
 

@@ -52,7 +52,7 @@ class Lanes(QWidget):
         return QFontMetricsF(self.font()).horizontalAdvance("♛ 223 ") + theme.MARGIN
 
     def x_of(self, ms: float) -> float:
-        """The place of a moment, px."""
+        """The position of a moment, px."""
         first_ms, last_ms = self._window()
         return self._left() + (ms - first_ms) * self._space() / (last_ms - first_ms)
 
@@ -64,10 +64,10 @@ class Lanes(QWidget):
     def _space(self) -> float:
         return max(1.0, self.width() - self._left() - theme.MARGIN)
 
-    def _lane(self, place: int) -> tuple[float, float]:
+    def _lane(self, position: int) -> tuple[float, float]:
         """(top, height) of a lane, px."""
         high = (self.height() - FOOT) / max(1, len(self._roles.lanes))
-        return place * high, min(high, 26.0)
+        return position * high, min(high, 26.0)
 
     def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
         """Yield (from ms, to ms, role, term) for the lane of a node."""
@@ -93,12 +93,12 @@ class Lanes(QWidget):
             if event.kind == COMMIT:
                 x = self.x_of(event.at_ms)
                 painter.drawLine(QPointF(x, 0), QPointF(x, self.height() - FOOT))
-        for place, node in enumerate(nodes):
-            self._paint_lane(painter, node, *self._lane(place))
+        for position, node in enumerate(nodes):
+            self._paint_lane(painter, node, *self._lane(position))
         for event in events:
             if event.kind in MARKED:
-                place = nodes.index(event.node) if event.node in nodes else 0
-                top, high = self._lane(place)
+                position = nodes.index(event.node) if event.node in nodes else 0
+                top, high = self._lane(position)
                 painter.setPen(QPen(QColor(look.mark_line), 1))
                 painter.setBrush(QColor(getattr(look, MARKED[event.kind])))
                 painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + high / 2), 4, 4)
@@ -159,8 +159,8 @@ class Lanes(QWidget):
     def describe(self, point: QPointF) -> str:
         """The tooltip at `point`."""
         at_ms, lines = self.ms_at(point.x()), []
-        for place, node in enumerate(sorted(self._roles.lanes)):
-            top, high = self._lane(place)
+        for position, node in enumerate(sorted(self._roles.lanes)):
+            top, high = self._lane(position)
             if top <= point.y() < top + high:
                 for start_ms, end_ms, role, term in self.segments(node):
                     if start_ms <= at_ms <= end_ms:

@@ -31,7 +31,7 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.names import TYPE_NAMES
 
 NEAR_PX = 10
-SETTLES = 0.25  # of the way to its new place, a node moves in each repaint
+SETTLES = 0.25  # of the way to its new position, a node moves in each repaint
 AS_TEXT = "The panels Nodes and Events show the same as text"
 HINT = "Right-click a node to kill it, split it off…"
 
@@ -40,7 +40,7 @@ class TopologyView(QWidget):
     """Draws the state in `model`. Call `show_moment` for each new repaint."""
 
     picked = pyqtSignal(int)  # a node was clicked
-    menu_wanted = pyqtSignal(object)  # the menu of a node, at this place on the screen
+    menu_wanted = pyqtSignal(object)  # the menu of a node, at this position on the screen
     mark_picked = pyqtSignal(object)  # a Mark was clicked
     touched = pyqtSignal(int, int, float)  # (node, pin, new value): the user changes a part
 
@@ -83,9 +83,9 @@ class TopologyView(QWidget):
         self._taken = model.mark_count
         marks = list(islice(reversed(model.marks), new))
         self.moving.start(reversed(marks), self._hearers)
-        for node, place in self._places().items():
-            at = self._points.get(node, place)
-            self._points[node] = at + (place - at) * (SETTLES if self.moving.motion else 1)
+        for node, position in self._positions().items():
+            at = self._points.get(node, position)
+            self._points[node] = at + (position - at) * (SETTLES if self.moving.motion else 1)
         self.update()
 
     def _hearers(self, node: int) -> list[int]:
@@ -112,8 +112,8 @@ class TopologyView(QWidget):
     def _middle(self) -> QPointF:
         return QPointF(self.width() / 2, self.height() / 2)
 
-    def _places(self) -> dict[int, QPointF]:
-        """The place of each node."""
+    def _positions(self) -> dict[int, QPointF]:
+        """The position of each node."""
         groups = self.groups or [self._model.node_ids()]
         size, wide = self.size_px, self.width() / len(groups)
         # Room for the crown or the role, and for the title of a group.
@@ -125,22 +125,26 @@ class TopologyView(QWidget):
         # With many nodes, a row of parts must not be wider than its node.
         apart = 2 * reach * math.sin(math.pi / max(2, most))
         self._space = apart - theme.MARGIN if most <= 5 else 2 * size
-        places = {}
+        positions = {}
         for number, group in enumerate(groups):
             middle = QPointF((number + 0.5) * wide, self._middle().y())
             for at, node in enumerate(group):
                 turn = 2 * math.pi * at / len(group)
-                places[node] = middle + QPointF(math.sin(turn), -math.cos(turn)) * reach
-        return places
+                positions[node] = middle + QPointF(math.sin(turn), -math.cos(turn)) * reach
+        return positions
 
     def node_at(self, point: QPointF) -> int | None:
         """The node at `point`, or None."""
         reach = self.size_px + 4
-        return next((n for n, place in self._points.items() if near(point, place, reach)), None)
+        return next(
+            (n for n, position in self._points.items() if near(point, position, reach)), None
+        )
 
     def mark_at(self, point: QPointF):
         """The frame at `point`, a `Mark`, or None."""
-        marks = [mark for mark, place, _ in self._moving_marks() if near(point, place, NEAR_PX)]
+        marks = [
+            mark for mark, position, _ in self._moving_marks() if near(point, position, NEAR_PX)
+        ]
         return marks[-1] if marks else None
 
     def _moving_marks(self):
@@ -165,9 +169,9 @@ class TopologyView(QWidget):
         if model.nodes:
             self._paint_host(painter)
             self._paint_legend(painter)
-        for mark, place, left in self._moving_marks():
+        for mark, position, left in self._moving_marks():
             painter.setOpacity(left)
-            paint_sign(painter, sign_of(mark), place, look.mark_line)
+            paint_sign(painter, sign_of(mark), position, look.mark_line)
         painter.setOpacity(1)
         self._parts.begin()
         for node, point in self._points.items():

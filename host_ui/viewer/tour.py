@@ -121,7 +121,7 @@ class Tour:
     def _a_change(self):
         model, before = self.model, self.model.commit_index or 0
         yield Step(
-            "Change the database: press W, type a place and a value, and press Enter.",
+            "Change the database: press W, type a key and a value, and press Enter.",
             lambda: model.has_change(before),
             "Write 34",
             lambda: self._write(model.leader(), 34),

@@ -74,7 +74,7 @@ SLOW = 0.1  # slow motion: seconds of the nodes in one of ours
 READ_S = 0.008  # how long to read in a recording for each repaint
 SIZE = 1366, 820  # px, if the screen is large enough
 FRAME = 4, 48  # px for borders and title bar, as their real size is known too late
-PLACE = 2  # the place in the database that the tour changes
+KEY = 2  # the key in the database that the tour changes
 FOLDER = "recordings"
 RECORDINGS = f"Recording (*{SUFFIX})"
 OWN_KEYS = (
@@ -555,7 +555,7 @@ class Window(QMainWindow):
     def _write(self, node: int | None, value: int) -> None:
         """Set a value, for the tour."""
         assert self.link is not None
-        self.link.client.set(node, PLACE, value, self.now_ms())
+        self.link.client.set(node, KEY, value, self.now_ms())
         self.link.flush()
 
     def _teach(self, name: str) -> None:
@@ -577,13 +577,13 @@ class Window(QMainWindow):
         if self.form is not None and self.player.live:
             self.form.setEnabled(True)  # the next refresh would do it, but keys may arrive earlier
             self.docks.show("database")
-            (self.form.value if self.form.place.text() else self.form.place).setFocus()
+            (self.form.value if self.form.key.text() else self.form.key).setFocus()
 
     def _to_cell(self, row: int, column: int) -> None:
         self.select(self.model.node_ids()[column])
-        places = self.model.places()
-        if 0 <= row < len(places) and self.form is not None and self.form.isEnabled():
-            self.form.fill(places[row])
+        keys = self.model.keys()
+        if 0 <= row < len(keys) and self.form is not None and self.form.isEnabled():
+            self.form.fill(keys[row])
 
     def _to_entry(self, row: int, column: int) -> None:
         if row >= 0:

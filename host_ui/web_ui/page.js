@@ -65,12 +65,12 @@ function show(now) {
   set($("title"), { textContent: now.title });
   showError(now.error);
   document.body.classList.toggle("past", !now.time.live && !now.lesson);
-  if (location.hash === "#wall") wall.show(now.places);
+  if (location.hash === "#wall") wall.show(now.keys);
   else ring.show(now, chosen);
   showChosen(now);
   showTime(now.time);
   showLesson(now.lesson);
-  showPlaces(now.places);
+  showPlaces(now.keys);
   if (now.is_new) $("events").replaceChildren();
   log($("events"), now.events.map(([ms, kind, text]) => event(ms, kind, text)), EVENTS_MAX);
   for (const [kind, text] of now.notices) {
@@ -154,14 +154,14 @@ $("moment").oninput = () => sendCommand("go", $("moment").valueAsNumber);
 
 // Values.
 
-function showPlaces(places) {
-  renew($("places"), places, () =>
-    places.map(([place, value, others]) => {
-      const change = make("button", { ariaLabel: `${place}: ${value}. Change it` });
-      change.append(make("span", { textContent: place }), make("b", { textContent: value }));
+function showPlaces(keys) {
+  renew($("keys"), keys, () =>
+    keys.map(([key, value, others]) => {
+      const change = make("button", { ariaLabel: `${key}: ${value}. Change it` });
+      change.append(make("span", { textContent: key }), make("b", { textContent: value }));
       if (others.length) change.append(make("small", { textContent: `not yet on ${others.join(", ")}` }));
       change.onclick = () => {
-        $("place").value = place;
+        $("key").value = key;
         $("value").value = value;
         $("value").select();
       };
@@ -172,7 +172,7 @@ function showPlaces(places) {
 
 $("change").onsubmit = (event) => {
   event.preventDefault();
-  sendCommand("set", $("place").value, $("value").value);
+  sendCommand("set", $("key").value, $("value").value);
 };
 
 // Apps and lessons: in this browser only. A real cluster takes none from a page.

@@ -3,7 +3,7 @@ JSON."""
 
 from collections.abc import Callable, Sequence
 
-from raftnow.host_ui.client.database import read_place, read_values
+from raftnow.host_ui.client.database import read_key, read_values
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, REFUSED, Command
@@ -63,7 +63,7 @@ class Presenter:
             "error": diagnosis,
             "nodes": [self._node(seen, model, now_ms) for _, seen in sorted(scene.nodes.items())],
             "groups": scene.groups,
-            "places": self._places(model),
+            "keys": self._keys(model),
             "is_new": is_new,
             "events": [[e.at_ms - player.history.first_ms, e.kind, e.text] for e in events],
             "marks": [[sign_of(mark), mark.src, mark.dst] for mark in marks[-MARKS_MAX:]],
@@ -99,19 +99,19 @@ class Presenter:
             "offers": [offer for name, offer in offers.items() if name == "power" or not is_gone],
         }
 
-    def _places(self, model):
-        """[place, value, the nodes that have another one] each, as texts."""
+    def _keys(self, model):
+        """[key, value, the nodes that have another one] each, as texts."""
         newest = model.reference()
         if newest is None:
             return []
         return [
             [
-                str(place),
-                str(newest[1][place]),
-                [node for node in model.node_ids() if model.differs(node, place, newest[1])],
+                str(key),
+                str(newest[1][key]),
+                [node for node in model.node_ids() if model.differs(node, key, newest[1])],
             ]
-            for place in model.places()
-            if place in newest[1]
+            for key in model.keys()
+            if key in newest[1]
         ]
 
     def _time(self):
@@ -156,9 +156,9 @@ class Presenter:
         except (FaultError, ValueError) as error:
             self._notices.append(("bad", str(error)))
 
-    def do_set(self, place: str, value: str) -> None:
+    def do_set(self, typed_key: str, value: str) -> None:
         """Both as a person types them."""
-        key, newest = read_place(place), self._live.model.reference()
+        key, newest = read_key(typed_key), self._live.model.reference()
         values = read_values("set", newest and newest[1].get(key), value)
         command = self._link.client.ask("set", None, key, values, self._link.now_ms())
         self._commands.append(command)

@@ -74,7 +74,7 @@ export class TopologyView {
       node.root.remove();
       this.nodes.delete(id);
     }
-    this.place(groups.length ? groups : [nodes.map((seen) => seen.node_id)]);
+    this.arrange(groups.length ? groups : [nodes.map((seen) => seen.node_id)]);
     for (const seen of nodes) this.node(seen).show(seen, seen.node_id === chosen);
     const listeners = (id) => groups.find((group) => group.includes(id)) ?? nodes.map((b) => b.node_id);
     for (const [sign, from, to] of marks) {
@@ -96,7 +96,7 @@ export class TopologyView {
   }
 
   /** Work out where each node belongs. */
-  place(groups) {
+  arrange(groups) {
     const { clientWidth: width, clientHeight: height } = this.root;
     const known = JSON.stringify([groups, width, height]);
     if (known === this.known || !width) return;
@@ -108,14 +108,14 @@ export class TopologyView {
     this.root.classList.toggle("small", size < WORD_PX);
     const across = Math.max(0, wide / 2 - size * 0.75);
     const up = Math.max(0, height / 2 - size * 1.05);
-    this.places = new Map();
+    this.positions = new Map();
     groups.forEach((group, number) => {
       group.forEach((id, at) => {
         const turn = (2 * Math.PI * at) / group.length;
         const reach = group.length > 1 ? 1 : 0;
         const x = (number + 0.5) * wide + Math.sin(turn) * Math.min(across, up * 1.25) * reach;
         const y = height / 2 - size * 0.12 - Math.cos(turn) * Math.min(up, across * 2) * reach;
-        this.places.set(id, [x, y]);
+        this.positions.set(id, [x, y]);
       });
     });
     this.middle = [width / 2, height / 2];
@@ -125,7 +125,7 @@ export class TopologyView {
       return draw("line", { class: "wall", x1: x, x2: x, y1: 8, y2: height - 8 });
     });
     this.air.replaceChildren(...walls);
-    for (const [id, [x, y]] of this.places) {
+    for (const [id, [x, y]] of this.positions) {
       this.node({ node_id: id }).root.style.translate = `${x}px ${y}px`;
     }
   }
@@ -133,8 +133,8 @@ export class TopologyView {
   /** A frame on its way. One for all fades before it is there: who received it is not known. */
   fly(sign, from, to, lasts, isForAll) {
     if (this.flying > 150 || document.hidden) return;
-    const start = this.places.get(from) ?? this.middle;
-    const end = this.places.get(to) ?? this.middle;
+    const start = this.positions.get(from) ?? this.middle;
+    const end = this.positions.get(to) ?? this.middle;
     const way = [end[0] - start[0], end[1] - start[1]];
     const length = Math.hypot(...way);
     if (!length) return;
@@ -174,7 +174,7 @@ class NodeView {
     this.row = make("div", { className: "parts" });
     this.knobs = make("div", { className: "knobs" }); // there is no space for them beside the node
     this.parts = new Map();
-    this.root = make("div", { className: "place" }, this.button, this.row);
+    this.root = make("div", { className: "position" }, this.button, this.row);
   }
 
   show(seen, isChosen) {

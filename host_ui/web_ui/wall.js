@@ -11,21 +11,21 @@ const SAID_MS = 4000;
 export class Wall {
   constructor(tiles, choices, sendCommand, name) {
     Object.assign(this, { tiles, choices, sendCommand });
-    this.key = `wall ${name}`;
-    this.chosen = JSON.parse(localStorage.getItem(this.key) ?? "{}"); // place: {kind, name}
+    this.storageKey = `wall ${name}`;
+    this.chosen = JSON.parse(localStorage.getItem(this.storageKey) ?? "{}"); // key: {kind, name}
     this.shown = new Map();
     this.known = "";
   }
 
-  /** `places`: of a view state. */
-  show(places) {
-    const names = places.map(([place]) => place).join("\n");
+  /** `keys`: of a view state. */
+  show(keys) {
+    const names = keys.map(([key]) => key).join("\n");
     if (names !== this.known) {
       this.known = names;
-      this.offer(places);
-      this.build(places);
+      this.offer(keys);
+      this.build(keys);
     }
-    for (const [place, value] of places) this.shown.get(place)?.(value);
+    for (const [key, value] of keys) this.shown.get(key)?.(value);
   }
 
   /** What became of the last change. */
@@ -37,37 +37,37 @@ export class Wall {
   }
 
   /** The list in which a person chooses and names. */
-  offer(places) {
-    const rows = places.map(([place, value]) => {
-      const now = this.chosen[place];
+  offer(keys) {
+    const rows = keys.map(([key, value]) => {
+      const now = this.chosen[key];
       const box = make("input", { type: "checkbox", checked: Boolean(now) });
-      const name = make("input", { value: now?.name ?? "", placeholder: place, ariaLabel: `Name of ${place}` });
-      const kind = make("select", { ariaLabel: `Kind of ${place}` }, ...KINDS.map((one) => make("option", {}, one)));
+      const name = make("input", { value: now?.name ?? "", placeholder: key, ariaLabel: `Name of ${key}` });
+      const kind = make("select", { ariaLabel: `Kind of ${key}` }, ...KINDS.map((one) => make("option", {}, one)));
       kind.value = now?.kind ?? usual(value);
       const change = () => {
-        if (box.checked) this.chosen[place] = { kind: kind.value, name: name.value };
-        else delete this.chosen[place];
-        localStorage.setItem(this.key, JSON.stringify(this.chosen));
-        this.build(places);
+        if (box.checked) this.chosen[key] = { kind: kind.value, name: name.value };
+        else delete this.chosen[key];
+        localStorage.setItem(this.storageKey, JSON.stringify(this.chosen));
+        this.build(keys);
       };
       name.onchange = kind.onchange = () => {
         box.checked = true;
         change();
       };
       box.onchange = change;
-      return make("li", {}, make("label", {}, box, place), name, kind);
+      return make("li", {}, make("label", {}, box, key), name, kind);
     });
     this.choices.replaceChildren(...rows);
   }
 
-  build(places) {
+  build(keys) {
     this.shown.clear();
-    const there = places.filter(([place]) => place in this.chosen);
+    const there = keys.filter(([key]) => key in this.chosen);
     // Until somebody has chosen, all that there is.
-    const seen = (there.length ? there : places).map(([place, value]) => {
-      const { kind = usual(value), name = "" } = this.chosen[place] ?? {};
-      const [tile, show] = TILES[kind](name || place, (wanted) => this.sendCommand("set", place, wanted));
-      this.shown.set(place, show);
+    const seen = (there.length ? there : keys).map(([key, value]) => {
+      const { kind = usual(value), name = "" } = this.chosen[key] ?? {};
+      const [tile, show] = TILES[kind](name || key, (wanted) => this.sendCommand("set", key, wanted));
+      this.shown.set(key, show);
       show(value);
       return tile;
     });

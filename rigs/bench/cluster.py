@@ -43,7 +43,7 @@ class BenchCluster:
         world.air.use("radio")
         for me in slow:
             world.nodes[me].rate = FAR
-        self._place(nodes)
+        self._place_nodes(nodes)
         if loss:
             world.lose(loss)
         self.mbits = MBITS[world.nodes[1].rate]
@@ -56,7 +56,7 @@ class BenchCluster:
         self.wait(lambda: len(self._members()) == nodes)
         self.settled()
 
-    def _place(self, nodes):
+    def _place_nodes(self, nodes):
         for me in self.world.nodes:
             angle = 2 * pi * me / nodes
             x, y = _RADIUS_M * cos(angle), _RADIUS_M * sin(angle)

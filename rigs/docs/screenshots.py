@@ -36,7 +36,7 @@ def take(folder: pathlib.Path) -> None:
     with window_of(app=HOUSE) as (_, window):
         write(window, "door", "open")
         write(window, "goal", 21)
-        wait(lambda: len(window.model.places()) == 12, "all rooms")
+        wait(lambda: len(window.model.keys()) == 12, "all rooms")
         photograph(window, folder / "map.png")
 
 
@@ -85,12 +85,12 @@ def wait(condition, what):
     raise ScreenshotError("the demo took too long: waited for %s. Try again" % what)
 
 
-def write(window, place, value):
+def write(window, key, value):
     """Type a change into the form, for a follower, and wait until all nodes show it."""
     form, model = window.form, window.model
     heard = [node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])]
     follower = next(node for node in heard if node != model.leader())
-    for field, text in ((form.node, follower), (form.place, place), (form.value, value)):
+    for field, text in ((form.node, follower), (form.key, key), (form.value, value)):
         QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
         field.clear()
         QTest.keyClicks(field, str(text))  # pyright: ignore[reportCallIssue]
@@ -102,7 +102,7 @@ def write(window, place, value):
     if form.command.state != "committed":
         raise ScreenshotError(form.command.text)
     columns = [model.node_ids().index(node) for node in heard]
-    wait(lambda: {shown(window, place)[at] for at in columns} == {str(value)}, "all columns")
+    wait(lambda: {shown(window, key)[at] for at in columns} == {str(value)}, "all columns")
     pause(1200)
 
 
@@ -126,9 +126,9 @@ def the_radio_is_cut(window):
     wait(lambda: model.leader() not in (None, leader), "the next leader")
 
 
-def shown(window, place):
-    """The texts in the table for one place of the database, node by node."""
-    places = window.model.places()
-    row = places.index(place) if place in places else -1
+def shown(window, key):
+    """The texts in the table for one key of the database, node by node."""
+    keys = window.model.keys()
+    row = keys.index(key) if key in keys else -1
     items = [window.database.item(row, column) for column in range(len(window.model.nodes))]
     return [item and item.text() for item in items]

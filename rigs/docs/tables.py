@@ -55,10 +55,10 @@ def first_boards_tables():
     for state, pattern in led.PATTERNS:
         steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
         rows.append((state, "`%s`" % "".join("#" if on else "." for on in steps)))
-    places = [(kind.name, "`0x%x`" % kind.offset) for kind in images.KINDS.values()]
+    offsets = [(kind.name, "`0x%x`" % kind.offset) for kind in images.KINDS.values()]
     return {
         "patterns": markdown(("the board", "its LED, for two seconds"), rows),
-        "addresses": markdown(("chip", "address"), places),
+        "addresses": markdown(("chip", "address"), offsets),
     }
 
 

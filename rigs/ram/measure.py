@@ -38,7 +38,7 @@ LIMITS |= {"gateway_bytes": 3000, "active_gateway_bytes": 8000}
 
 _APP = """\
 async def main(cluster):
-    cluster.on_change(lambda place, value: None)
+    cluster.on_change(lambda key, value: None)
 """
 
 

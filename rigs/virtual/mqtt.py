@@ -26,7 +26,7 @@ from rigs.virtual.cluster import VirtualCluster, free_port
 from rigs.virtual.image import VirtualBoardError
 
 BOARDS = 5
-PLACE = "pressed"
+KEY = "pressed"
 PRESS_S = 0.1
 OFF_S = 4  # a board that was killed gets its power back
 REST_S = 8  # from one death to the next
@@ -102,10 +102,10 @@ class Person(MqttClient):
     def last(self, topic: str) -> str | None:
         return self.told.get(topic, [None])[-1]
 
-    def want(self, place: str, text: str):
+    def want(self, key: str, text: str):
         """Press: at least once, as Home Assistant does."""
         self._number += 1
-        topic = (self._base + "database/%s/set" % place).encode()
+        topic = (self._base + "database/%s/set" % key).encode()
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
         self._say(0x32, body + b"\0" + text.encode())
 
@@ -159,7 +159,7 @@ class _Log:
             if term >= self._entries.get(index, (0, None))[0]:
                 self._entries[index] = term, list(commands_of(kind, data))
 
-    def values(self, place):
+    def values(self, key):
         """All that was set there, in order."""
         commands = [
             parsed_command(one)
@@ -168,7 +168,7 @@ class _Log:
         ]
         intact = [command for command in commands if command is not None]
         assert intact == commands, "a command in the log is damaged"
-        return [values[0] for what, where, values in intact if (what, where) == ("set", place)]
+        return [values[0] for what, where, values in intact if (what, where) == ("set", key)]
 
 
 def _active_gateway(link: Link, leader: int) -> int:
@@ -199,7 +199,7 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
                 end = time.monotonic() + seconds
                 while time.monotonic() < end:
                     pressed += 1
-                    person.want(PLACE, str(pressed))
+                    person.want(KEY, str(pressed))
                     person.process(PRESS_S)
                     link.run(lambda: False, 0)
 
@@ -222,11 +222,11 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
                 )
                 advance(REST_S)
                 elections += log.term - term if death % 4 else 0
-            person.until(lambda: person.last("database/" + PLACE) == str(pressed))
-            link.run(lambda: log.values(PLACE)[-1:] == [pressed], WAIT_S)
+            person.until(lambda: person.last("database/" + KEY) == str(pressed))
+            link.run(lambda: log.values(KEY)[-1:] == [pressed], WAIT_S)
     finally:
         broker.kill()
-    return _verdict(log.values(PLACE), pressed, took, elections, person.told["online"])
+    return _verdict(log.values(KEY), pressed, took, elections, person.told["online"])
 
 
 class _Presser:
@@ -249,7 +249,7 @@ class _Presser:
         online = self._told["online"]
         was_offline = online[-1] == "offline"
         self.pressed += 1
-        self._person.want(PLACE, str(self.pressed))
+        self._person.want(KEY, str(self.pressed))
         self._person.process(CALM_S)
         self._meanwhile()
         if was_offline or online[-1] == "offline":
@@ -272,7 +272,7 @@ class _Presser:
 
     def _is_made(self, number):
         """A board has said that it is committed."""
-        result = "%s to %d: %s" % (PLACE, number, RESULT_TEXTS[COMMITTED])
+        result = "%s to %d: %s" % (KEY, number, RESULT_TEXTS[COMMITTED])
         return result in self._told["result"]
 
     def verdict(self):

@@ -63,7 +63,7 @@ def test_other_ways_to_await_are_accepted(tmp_path):
 import asyncio
 
 class Other:
-    def set(self, place, value):
+    def set(self, key, value):
         pass
 
 async def lamp(cluster):

@@ -75,7 +75,7 @@ def with_two_applications(data):
         ("is not an image", lambda data: data[:0x7000]),  # only the bootloader
         ("is for the ESP32-C3.* take ESP32_GENERIC", lambda data: official("ESP32-C3").data),
         ("is older than", lambda data: data.replace(b"v1.27.0 on", b"v1.19.1 on")),
-        ("has its application in another place", with_two_applications),
+        ("has its application at another offset", with_two_applications),
         ("is damaged", lambda data: data[:-5000]),
         ("is damaged", lambda data: data[:500000] + b"one wrong word" + data[500014:]),
         (

@@ -449,7 +449,7 @@ def test_neighbours_clusters_have_names_and_networks_of_their_own(tmp_path):
 
 @pytest.fixture
 def flashed_cluster(boards, tmp_path):
-    """A cluster file in which node 1 has a place, and that board's Port: it runs our firmware."""
+    """A cluster file in which node 1 has an entry, and that board's Port: it runs our firmware."""
     boards.add("board1", modules=modules())
     boards.start("board1")
     entry = BoardEntry(boards.mac("board1").hex(), "node", 1, is_ready=True)
@@ -471,8 +471,8 @@ def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(flashed_
     assert any("Should it leave, and become the collector?" in line for line in said.lines)
     with serial.SerialBoard(port.name) as board:
         assert provision.config_of(board)["role"] == "collector"
-    places = {(board.role, board.id) for board in Cluster.load(file).boards}
-    assert places == {("node", 2), ("node", 3), ("collector", 0)}
+    listed = {(board.role, board.id) for board in Cluster.load(file).boards}
+    assert listed == {("node", 2), ("node", 3), ("collector", 0)}
 
 
 def test_all_members_at_once_do_not_become_collectors(tmp_path):
@@ -556,7 +556,7 @@ def test_a_cable_that_is_out_for_a_moment_says_nothing_of_the_cluster(
     assert not Cluster.load(file).boards[0].has_forgotten
 
 
-def test_a_board_that_takes_the_place_of_another_one_meanwhile_is_not_taken_for_it(
+def test_a_board_that_takes_the_key_of_another_one_meanwhile_is_not_taken_for_it(
     flashed_cluster, boards
 ):
     file, port = flashed_cluster

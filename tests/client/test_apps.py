@@ -142,13 +142,13 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
         if len(took_ms) < (shop.now_ms - began_ms) // 200:
             asked_ms = shop.now_ms
             took_ms.append(None)
-            place = len(took_ms) - 1
+            position = len(took_ms) - 1
 
             def answer(code, index, term):
                 assert code == COMMITTED
-                took_ms[place] = shop.now_ms - asked_ms
+                took_ms[position] = shop.now_ms - asked_ms
 
-            shop[2].driver.replica.propose(set_command(0, place), answer)
+            shop[2].driver.replica.propose(set_command(0, position), answer)
         return push.step(shop.now_ms)
 
     shop.frames.clear()

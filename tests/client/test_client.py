@@ -370,13 +370,13 @@ def test_a_result_for_another_client_answers_nothing(fields):
 
 
 @pytest.mark.parametrize(
-    "node, place, value, word",
-    [(0, 0, 0, "node"), (224, 0, 0, "node"), (1, 70000, 0, "a place"), (1, 0, 1 << 31, "2147")],
+    "node, key, value, word",
+    [(0, 0, 0, "node"), (224, 0, 0, "node"), (1, 70000, 0, "a key"), (1, 0, 1 << 31, "2147")],
 )
-def test_a_number_out_of_range_is_explained_and_not_sent(node, place, value, word):
+def test_a_number_out_of_range_is_explained_and_not_sent(node, key, value, word):
     one = client()
     with pytest.raises(ValueError, match=f"^{word}"):
-        one.set(node, place, value, 0)
+        one.set(node, key, value, 0)
     assert sent(one) == []
 
 
@@ -445,7 +445,7 @@ def test_a_database_that_changes_often_arrives_whole():
     whole = 0
     for now_ms in range(0, 30000, 5):
         index = 1 + now_ms // 200  # a change each 200 ms, in a database of three pieces
-        values = {place: "%040d" % index for place in range(10)}
+        values = {key: "%040d" % index for key in range(10)}
         if now_ms % 50 == 0:
             digest = holding(values).digest()
             for node in nodes:

@@ -9,13 +9,13 @@ from raftnow.host_ui.client.database import (
     change_text,
     command_text,
     entry_text,
+    key_text,
     parsed_command,
-    place_text,
-    read_place,
+    read_key,
     read_values,
     value_text,
 )
-from raftnow.raft.database import add_command, check_place, set_command
+from raftnow.raft.database import add_command, check_key, set_command
 from raftnow.raft.message import COMMAND, NOOP, SESSION_COMMAND
 from raftnow.raft.sessions import commands_entry, metadata_fence
 
@@ -23,12 +23,12 @@ TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=8
 
 
 @given(st.one_of(st.integers(0, 65535), TEXTS))
-def test_a_place_can_be_typed_as_it_is_shown(place):
+def test_a_key_can_be_typed_as_it_is_shown(key):
     try:
-        check_place(place)
+        check_key(key)
     except ValueError:
         return  # digits become a number, not a name
-    assert read_place(str(place)) == place
+    assert read_key(str(key)) == key
 
 
 @pytest.mark.parametrize(
@@ -69,35 +69,35 @@ def test_add_takes_a_number_and_an_expected_value_has_the_type_of_the_old_one():
     assert read_values("delete", 1) == []
 
 
-def test_a_wrong_place_is_explained():
+def test_a_wrong_key_is_explained():
     for text in ("70000", "", "k" * 33):
-        with pytest.raises(ValueError, match="a place has a number of 0 to 65535, or a name"):
-            read_place(text)
+        with pytest.raises(ValueError, match="a key is a number of 0 to 65535, or a name"):
+            read_key(text)
 
 
 @pytest.mark.parametrize(
-    "what,place,values,text",
+    "what,key,values,text",
     [
-        ("set", 2, (34,), "set place 2 to 34"),
+        ("set", 2, (34,), "set key 2 to 34"),
         ("set", "lamp", ("on",), 'set "lamp" to "on"'),
-        ("add", 2, (-4,), "add -4 to place 2"),
-        ("cas", 2, (34, 7), "set place 2 to 7 if it is 34"),
+        ("add", 2, (-4,), "add -4 to key 2"),
+        ("cas", 2, (34, 7), "set key 2 to 7 if it is 34"),
         ("cas", "lamp", (None, 1), 'set "lamp" to 1 if it is nothing'),
         ("cas", "lamp", (1, None), 'delete "lamp" if it is 1'),
         ("delete", "lamp", (), 'delete "lamp"'),
     ],
 )
-def test_commands_are_built_read_and_written_as_text(what, place, values, text):
-    command = CHANGES[what](place, *values)
-    assert parsed_command(command) == (what, place, values)
+def test_commands_are_built_read_and_written_as_text(what, key, values, text):
+    command = CHANGES[what](key, *values)
+    assert parsed_command(command) == (what, key, values)
     assert command_text(command) == entry_text(COMMAND, command) == text
 
 
 def test_the_text_of_an_entry_names_all_its_commands():
     data = commands_entry(7, 1, 0, set_command(1, 2), add_command("n", -4))
-    assert entry_text(SESSION_COMMAND, data) == 'set place 1 to 2, add -4 to "n"'
+    assert entry_text(SESSION_COMMAND, data) == 'set key 1 to 2, add -4 to "n"'
     data = commands_entry(7, 1, 0, set_command(1, 2), fence=metadata_fence(4, 3))
-    assert entry_text(SESSION_COMMAND, data) == "set place 1 to 2"
+    assert entry_text(SESSION_COMMAND, data) == "set key 1 to 2"
     assert command_text(b"\x09\x01") == "command 0901"
     assert entry_text(NOOP, b"") == "the first entry of a new leader"
 
@@ -105,6 +105,6 @@ def test_the_text_of_an_entry_names_all_its_commands():
 def test_control_codes_in_texts_do_not_reach_the_terminal():
     """Names and values with codes that would move the cursor or clear the terminal."""
     name, value = "\x1b[2Jlamp", "on\x1b]0;mine\x07 \x9b1m"
-    texts = [place_text(name), command_text(set_command(name, value))]
+    texts = [key_text(name), command_text(set_command(name, value))]
     for text in [*texts, change_text(name, value, "off"), value_text(value)]:
         assert text.isprintable() and ("lamp" in text or "mine" in text)

@@ -115,16 +115,16 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
 
 
 @pytest.mark.parametrize(
-    "text, place",
+    "text, location",
     [
         ("led = 2\n" + TABLES, r"'led' below the line \[settings"),
         (NOTED + "led = 2\n", r"'led' below the line \[settings"),
         (TABLES + "faults = true\n", "'faults' at the top"),
     ],
 )
-def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, place):
+def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, location):
     file.write_text(text)
-    with pytest.raises(ClusterError, match="write " + place):
+    with pytest.raises(ClusterError, match="write " + location):
         Cluster.load(file)
 
 

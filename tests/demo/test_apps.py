@@ -63,7 +63,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
             "line 3: ZeroDivisionError: division by zero",
         ),
         (
-            "import asyncio\nasync def main(c):\n  c.on_change(lambda place, value: 1/0)\n"
+            "import asyncio\nasync def main(c):\n  c.on_change(lambda key, value: 1/0)\n"
             "  await c.add(0, 1)\n  await asyncio.sleep(100)",
             "line 3: ZeroDivisionError: division by zero",
         ),

@@ -25,7 +25,7 @@ def parse(lines):
     history = History()
     for line in filter(None, map(str.strip, lines.split("\n"))):
         asked, has_answer, seen = line.partition(" =")
-        called, returned, client, kind, place, *words = asked.split()
+        called, returned, client, kind, key, *words = asked.split()
         operation = {"client": client, "kind": kind, "called_us": int(called)}
         operation["returned_us"] = None if returned == "-" else int(returned)
         if "stale" in words:
@@ -37,11 +37,11 @@ def parse(lines):
             words.pop()
         elif words and words[-1] in CODES:
             operation["code"] = CODES[words.pop()]
-        if place != "all":
-            operation["place"] = typed(place)
+        if key != "all":
+            operation["key"] = typed(key)
         if has_answer:
             pairs = [map(typed, pair.split("=")) for pair in seen.split()]
-            operation["value"] = dict(pairs) if place == "all" else typed(seen.strip())
+            operation["value"] = dict(pairs) if key == "all" else typed(seen.strip())
         history.operations.append(Operation(arguments=tuple(map(typed, words)), **operation))
     return history
 
@@ -157,7 +157,7 @@ def test_another_history_is_rejected(name):
     assert clients >= set(named), explained(verdict)
 
 
-def test_places_can_be_empty_or_have_a_text():
+def test_keys_can_be_empty_or_have_a_text():
     good = """
         10 20 a set "lamp" "on" committed
         30 40 b read all = "lamp"="on"
@@ -177,7 +177,7 @@ def explained(verdict):
     return "\n".join(verdict.lines())
 
 
-# A slow and simple check of one place, with the real state machine.
+# A slow and simple check of one key, with the real state machine.
 
 VALUES = st.sampled_from((0, 1, "x", None))
 NEAR_MAX = (1 << 31) - 2
@@ -185,13 +185,13 @@ NEAR_MAX = (1 << 31) - 2
 
 def applied(machine, operation):
     """The code with which `machine` answers a change."""
-    return machine.apply(CHANGES[operation.kind](operation.place, *operation.arguments))
+    return machine.apply(CHANGES[operation.kind](operation.key, *operation.arguments))
 
 
 def fits(machine, operation):
     """True if `machine` gives the same answer; it has applied the operation then."""
     code = COMMITTED if operation.kind == "read" else applied(machine, operation)
-    is_right = operation.kind != "read" or machine.get(operation.place) == operation.value
+    is_right = operation.kind != "read" or machine.get(operation.key) == operation.value
     return operation.code == INDETERMINATE or code == operation.code and is_right
 
 
@@ -225,22 +225,22 @@ def can_be(history):
 def heard(draw):
     """(a history of a real state machine, the same with one answer or time changed)."""
     history, machine = History(), Database()
-    place = draw(st.sampled_from((0, "a")))
+    key = draw(st.sampled_from((0, "a")))
     images = [machine.snapshot()]
     shown = 0
     for moment in range(30, 30 + 10 * draw(st.integers(1, 7)), 10):
         early, late = draw(st.integers(0, 25)), draw(st.integers(0, 25))
-        common = {"client": "c", "place": place}
+        common = {"client": "c", "key": key}
         common |= {"called_us": moment - early, "returned_us": moment + late}
         kind = draw(st.sampled_from(("read", "stale", *CHANGES)))
         if kind == "read":
-            operation = Operation(kind="read", value=machine.get(place), **common)
+            operation = Operation(kind="read", value=machine.get(key), **common)
         elif kind == "stale":
             shown = draw(st.integers(shown, len(images) - 1))
             older = Database()
             older.restore(images[shown])
             common |= {"called_us": moment, "returned_us": moment, "level": STALE}
-            operation = Operation(kind="read", value=older.get(place), **common)
+            operation = Operation(kind="read", value=older.get(key), **common)
         else:
             arguments = {
                 "set": st.tuples(VALUES.filter(lambda v: v is not None)),
@@ -286,9 +286,7 @@ def test_the_result_is_the_same_as_by_trying_all_orders(both):
 # Long histories.
 
 
-def long_history(
-    seed, operations=4000, places=10, kinds=("set", "set", "cas", "add", "read", "all")
-):
+def long_history(seed, operations=4000, keys=10, kinds=("set", "set", "cas", "add", "read", "all")):
     """20 clients that use a real database, each with one operation at a time."""
     rng = random.Random(seed)
     free_at = {"c%d" % client: rng.randrange(1000) for client in range(20)}
@@ -299,23 +297,23 @@ def long_history(
         returned = called + rng.randrange(500, 20000)
         free_at[client] = returned + rng.randrange(1, 100)
         asked.append((rng.randint(called, returned), number, client, called, returned))
-    values = [Database().get(place) for place in range(places)]
+    values = [Database().get(key) for key in range(keys)]
     history = History()
     for _, number, client, called, returned in sorted(asked):
-        place, kind = rng.randrange(places), rng.choice(kinds)
+        key, kind = rng.randrange(keys), rng.choice(kinds)
         common = {"client": client, "called_us": called, "returned_us": returned}
         if kind == "all":
             common |= {"kind": "read", "value": dict(enumerate(values))}
         elif kind == "read":
-            common |= {"kind": kind, "place": place, "value": values[place]}
+            common |= {"kind": kind, "key": key, "value": values[key]}
         else:
-            arguments = {"set": (number,), "add": (1,), "cas": (values[place], number)}[kind]
-            common |= {"kind": kind, "place": place, "arguments": arguments}
+            arguments = {"set": (number,), "add": (1,), "cas": (values[key], number)}[kind]
+            common |= {"kind": kind, "key": key, "arguments": arguments}
             indeterminate = kind != "cas" and rng.random() < 0.03
             if indeterminate:
                 common |= {"returned_us": None, "code": INDETERMINATE}
             if not indeterminate or rng.random() < 0.5:
-                values[place] = (values[place] or 0) + 1 if kind == "add" else number
+                values[key] = (values[key] or 0) + 1 if kind == "add" else number
         history.operations.append(Operation(**common))
     return history
 
@@ -329,17 +327,15 @@ def test_a_long_history_needs_few_states(seed):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_one_old_value_in_a_long_history_is_found_and_explained(seed):
-    history = long_history(seed, operations=2000, places=20)
-    reads = [
-        n for n, o in enumerate(history.operations) if o.kind == "read" and o.place is not None
-    ]
-    place = reads[len(reads) * 3 // 4]
-    history.operations[place] = replace(history.operations[place], value=0)
+    history = long_history(seed, operations=2000, keys=20)
+    reads = [n for n, o in enumerate(history.operations) if o.kind == "read" and o.key is not None]
+    position = reads[len(reads) * 3 // 4]
+    history.operations[position] = replace(history.operations[position], value=0)
     (violation,) = check(history).violations
-    assert history.operations[place] in violation.operations and len(violation.operations) <= 12
+    assert history.operations[position] in violation.operations and len(violation.operations) <= 12
 
 
-def test_a_place_with_too_many_states_is_undecided():
-    verdict = check(long_history(0, operations=200, places=1), states_max=10)
+def test_a_key_with_too_many_states_is_undecided():
+    verdict = check(long_history(0, operations=200, keys=1), states_max=10)
     assert not verdict.ok and not verdict.violations
-    assert "place 0 is undecided" in explained(verdict)
+    assert "key 0 is undecided" in explained(verdict)

@@ -65,9 +65,9 @@ class FrameSequence:
 
 
 def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
-    place = {"prev_index": prev, "prev_term": prev_term, "commit_index": commit}
+    position = {"prev_index": prev, "prev_term": prev_term, "commit_index": commit}
     entries = [entry if isinstance(entry, tuple) else (entry, NOOP, b"") for entry in entries]
-    return src, APPEND, term, {**place, "entries": entries, **fields}
+    return src, APPEND, term, {**position, "entries": entries, **fields}
 
 
 def votes(src, term, candidate, **fields):
@@ -282,7 +282,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
 
 
 def test_entries_that_contradict_each_other_are_shown_as_text():
-    """The text has the names of places. The bytes show the rest."""
+    """The text has the names of keys. The bytes show the rest."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
     case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
     checker = TraceChecker()

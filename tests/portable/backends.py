@@ -22,10 +22,10 @@ class Ring:
     def open(self):
         """The node restarts: a new store on the same medium."""
         self.flash.power_on()
-        self.store = Watched(RingStore(self.flash), self._place)
+        self.store = Watched(RingStore(self.flash), self._locate)
         return self.store
 
-    def _place(self, store, size):
+    def _locate(self, store, size):
         return store._newest * SECTOR + store._at - size
 
     def flip(self, at, bit):
@@ -66,9 +66,9 @@ BACKENDS = (Ring, Memory)
 class Watched:
     """A store that notes where the first records are: `records`, each (begin, end)."""
 
-    def __init__(self, store, place):
+    def __init__(self, store, locate):
         self._store = store
-        self._place = place
+        self._locate = locate
         self.is_late = False
         self.records = []
 
@@ -77,7 +77,7 @@ class Watched:
 
     def append(self, record, sequence):
         self._store.append(record, sequence)
-        at = self._place(self._store, len(record))
+        at = self._locate(self._store, len(record))
         if self.is_late:
             at += len(self._store._pending)
         if len(self.records) < 100:

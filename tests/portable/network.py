@@ -43,14 +43,14 @@ def raises(error, function, *arguments):
 
 
 def holding(values, machine=None):
-    """`machine`, or a new Database, that holds nothing but `values`: {place: value}, or a list of
-    the values from place 0 on."""
+    """`machine`, or a new Database, that holds nothing but `values`: {key: value}, or a list of
+    the values from key 0 on."""
     machine = machine or Database()
     values = values if isinstance(values, dict) else dict(enumerate(values))
-    for place in machine.places():
-        machine.apply(delete_command(place))
-    for place in values:
-        machine.apply(set_command(place, values[place]))
+    for key in machine.keys():
+        machine.apply(delete_command(key))
+    for key in values:
+        machine.apply(set_command(key, values[key]))
     return machine
 
 

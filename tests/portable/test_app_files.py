@@ -72,16 +72,16 @@ def arrive(image, rng):
 def test_pieces_may_arrive_in_any_order_and_the_flash_hardly_wears():
     """At most the blocks of the app and four more are erased."""
     rng = Rng(1)
-    with Elsewhere("apps") as place:
+    with Elsewhere("apps") as folder:
         kept = []
         for letter in b"abcde":
             image = image_of(bytes([letter]))
-            erases = place.disk.erases if place.disk else 0
+            erases = folder.disk.erases if folder.disk else 0
             if len(kept) > 2:
                 app_files.remove(FILES, kept[-3])
             kept.append(arrive(image, rng))
-            if place.disk:
-                assert place.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
+            if folder.disk:
+                assert folder.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
             app = app_files.load(FILES, kept[-1])
             assert b"".join([app.read(at) for at in range(0, _SIZE, FREE_IN_PIECE)]) == image
             assert app.read(300) == image[300 : 2 * FREE_IN_PIECE]
@@ -144,8 +144,8 @@ def test_an_app_that_does_not_fit_leaves_nothing():
     """With more or less space on the flash, but never enough."""
     image = image_of(b"a", 40 * FREE_IN_PIECE)
     for free in range(0, 4 * _BLOCK, _BLOCK):
-        with Elsewhere("apps") as place:
-            if place.disk:
+        with Elsewhere("apps") as folder:
+            if folder.disk:
                 fill(free)
             download = app_files.Download(FILES, number_of(image), len(image))
             try:
@@ -160,7 +160,7 @@ def test_an_app_that_does_not_fit_leaves_nothing():
 def test_an_app_can_arrive_while_another_one_fills_the_flash():
     """It uses the reserve. An app that never becomes complete gives the reserve back."""
     image = image_of(b"a", 50 * FREE_IN_PIECE)
-    with Elsewhere("apps") as place:
+    with Elsewhere("apps") as folder:
         for _ in FILES.keep_reserve():
             pass
         kept_kb = FILES.reserve_kb()
@@ -168,14 +168,14 @@ def test_an_app_can_arrive_while_another_one_fills_the_flash():
         for stops_after in (30, 50):
             download = app_files.Download(FILES, number_of(image), len(image))
             for offset in range(0, stops_after * FREE_IN_PIECE, FREE_IN_PIECE):
-                use_all_space(place)
+                use_all_space(folder)
                 download.take(offset, image[offset : offset + FREE_IN_PIECE])
             if stops_after < 50:
                 download.close()
                 assert FILES.reserve_kb() == kept_kb
         assert True in download.check()
-        assert not place.disk or 0 < FILES.reserve_kb() < kept_kb
-        use_all_space(place)
+        assert not folder.disk or 0 < FILES.reserve_kb() < kept_kb
+        use_all_space(folder)
         app_files.remove(FILES, number_of(image))
         for _ in FILES.keep_reserve():
             pass
@@ -189,10 +189,10 @@ def test_an_empty_block_of_the_reserve_is_filled_again():
         assert len(list(FILES.keep_reserve())) == 1 and not list(FILES.keep_reserve())
 
 
-def use_all_space(place):
+def use_all_space(folder):
     """Fill the flash, as an app with a growing log does."""
     try:
-        while place.disk:
+        while folder.disk:
             with open("other", "ab") as file:
                 file.write(bytes(_BLOCK))
     except OSError:

@@ -82,7 +82,7 @@ def test_changes_from_any_node_and_their_results():
     assert nodes.do(nodes[2].cas(1, 35, 36))
     result = nodes.do(nodes[3].cas(1, 35, 37))
     assert not result and result.code == MISMATCH and not result.is_indeterminate
-    assert repr(result) == "<rejected: the place holds another value>"
+    assert repr(result) == "<rejected: the key holds another value>"
     assert nodes.do(nodes[1].add("lamp", 1)).value == 1
     assert nodes.do(nodes[2].delete("lamp")).value is None
     assert [nodes[me].leader for me in (1, 2, 3)] == [nodes.leader()] * 3
@@ -98,13 +98,13 @@ def test_reads_at_each_level():
         assert nodes.do(nodes[me].get("lamp")) is None is nodes.do(nodes[me].get(9, STALE))
 
 
-def test_an_impossible_place_or_value_is_explained():
+def test_an_impossible_key_or_value_is_explained():
     nodes = Nodes()
     for coroutine, text in (
         (nodes[1].set(2, 1 << 31), "32 bits"),
         (nodes[1].set("2", 1), "not only digits"),
         (nodes[1].set("lamp", b"on"), "a whole number or a text"),
-        (nodes[1].get(-1), "a place has a number of 0 to 65535"),
+        (nodes[1].get(-1), "a key is a number of 0 to 65535"),
         (nodes[1].get("", STALE), "a name of 1 to 32 bytes"),
     ):
         assert text in str(raises(ValueError, nodes.do, coroutine)), text
@@ -125,7 +125,7 @@ def test_callbacks_get_changes_and_new_leaders():
     nodes = Nodes()
     told = []
     for me in (1, 2, 3):
-        nodes[me].on_change(lambda place, value, me=me: told.append((me, place, value)))
+        nodes[me].on_change(lambda key, value, me=me: told.append((me, key, value)))
     nodes.do(nodes[2].set(3, 7))
     nodes.do(nodes[2].set(3, 7))
     assert sorted(told) == [(1, 3, 7), (2, 3, 7), (3, 3, 7)]
@@ -184,11 +184,11 @@ def test_if_a_callback_raises_it_is_reported_and_the_others_are_called():
     nodes = Nodes()
     told = []
 
-    def fails(place, value):
+    def fails(key, value):
         raise RuntimeError("of the app")
 
     nodes[1].on_change(fails)
-    nodes[1].on_change(lambda place, value: told.append(value))
+    nodes[1].on_change(lambda key, value: told.append(value))
     nodes.do(nodes[1].set(0, 5))
     assert told == [5] and [str(error) for error in nodes.errors] == ["of the app"]
     nodes[1].forget_callbacks()
@@ -211,12 +211,12 @@ def test_too_many_proposals_at_once_are_rejected_as_busy():
     assert nodes.do(nodes[2].get(0)) == codes.count(COMMITTED)
 
 
-def test_after_a_snapshot_only_changed_places_are_reported():
+def test_after_a_snapshot_only_changed_keys_are_reported():
     nodes = Nodes()
     machine = nodes.testbed[1].driver.machine
     holding([1, 2, 3], machine)
     told = []
-    nodes[1].on_change(lambda place, value: told.append((place, value)))
+    nodes[1].on_change(lambda key, value: told.append((key, value)))
     machine.restore(holding([1, 9, 3, 4]).snapshot())
     nodes[1].call_back()
     assert sorted(told) == [(1, 9), (3, 4)]

@@ -37,7 +37,7 @@ def test_a_majority_is_more_than_half_of_the_voters():
 
 
 def test_what_is_no_configuration_is_rejected():
-    """Each malformed form, and the place where it is wrong."""
+    """Each malformed form, and the offset where it is wrong."""
 
     def member(me=2, role=VOTER, incarnation=1, chip=0):
         return pack("<BBHI", me, role, incarnation, chip)

@@ -35,29 +35,29 @@ NOT_UTF8 = (
 )
 
 
-def test_a_new_one_has_five_places():
+def test_a_new_one_has_five_keys():
     machine = Database()
-    assert machine.values == {0: 0, 1: 0, 2: 0, 3: 0, 4: 0} and machine.places() == [0, 1, 2, 3, 4]
+    assert machine.values == {0: 0, 1: 0, 2: 0, 3: 0, 4: 0} and machine.keys() == [0, 1, 2, 3, 4]
     assert machine.get(5) is None is machine.get("lamp")
 
 
 def test_numbers_and_names_hold_integers_and_texts():
-    for place in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * NAME_MAX):
+    for key in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * NAME_MAX):
         for value in (0, -1, LOWEST, HIGHEST, 1 << 30, "", "on", "34", "für 10 €", "\U0001f4a1"):
             machine = Database()
-            assert machine.apply(set_command(place, "before")) == COMMITTED
-            assert machine.apply(set_command(place, value)) == COMMITTED
-            assert machine.get(place) == value and type(machine.get(place)) is type(value)
+            assert machine.apply(set_command(key, "before")) == COMMITTED
+            assert machine.apply(set_command(key, value)) == COMMITTED
+            assert machine.get(key) == value and type(machine.get(key)) is type(value)
             copy = Database()
             copy.restore(machine.snapshot())
             assert copy.values == machine.values and copy.digest() == machine.digest()
-    assert holding({"b": 1, 10: 2, "a": 3, 9: 4, "ab": 5}).places() == [9, 10, "a", "ab", "b"]
+    assert holding({"b": 1, 10: 2, "a": 3, 9: 4, "ab": 5}).keys() == [9, 10, "a", "ab", "b"]
 
 
 def test_whatever_changes_is_told():
     machine = Database()
     told = []
-    machine.changed = lambda place, value: told.append((place, value))
+    machine.changed = lambda key, value: told.append((key, value))
     for command in (set_command("lamp", "on"), set_command("lamp", "on"), add_command(2, 2)):
         machine.apply(command)
     image = machine.snapshot()
@@ -94,9 +94,9 @@ def test_cas_changes_only_what_it_expects():
 
 def test_what_does_not_fit_is_rejected_with_a_sentence():
     wrong = (-1, 0x10000, None, b"lamp", True, "", "k" * (NAME_MAX + 1), "é" * 17, "2", "007")
-    for build in (set_command, add_command, lambda place, value: cas_command(place, None, value)):
-        for place in wrong:
-            assert "a place has" in str(raises(ValueError, build, place, 1)), place
+    for build in (set_command, add_command, lambda key, value: cas_command(key, None, value)):
+        for key in wrong:
+            assert "a key is" in str(raises(ValueError, build, key, 1)), key
         for value in (HIGHEST + 1, LOWEST - 1):
             assert "32 bits" in str(raises(ValueError, build, "k", value))
         for value in (True, [1], b"on"):
@@ -139,9 +139,9 @@ def test_a_bad_command_changes_nothing():
         assert machine.apply(command + b"\x00") == BAD_COMMAND
         assert machine.apply(b"\x04" + command[1:]) == BAD_COMMAND
     bad = [
-        b"\x01\xff\x011",  # no place
-        b"\x01\xfe\xff\xff\xff\xff\x011",  # place -1, with which no node could start again
-        b"\x01\xfe\x00\x00\x01\x00\x011",  # place 65536
+        b"\x01\xff\x011",  # no key
+        b"\x01\xfe\xff\xff\xff\xff\x011",  # key -1, with which no node could start again
+        b"\x01\xfe\x00\x00\x01\x00\x011",  # key 65536
         b"\x01\x0212\x011",  # a name of digits
         b"\x01\x00\x011",  # a name of no letters
         b"\x01\x01k\xfe\x7c\x00\x00\x00",  # a small integer in the form of others
@@ -157,27 +157,27 @@ def test_a_bad_command_changes_nothing():
 
 
 def test_there_is_space_for_500_numbers_or_264_names():
-    for places in (range(500), ["name %06d" % n for n in range(264)]):
-        machine = holding({place: HIGHEST for place in places})
+    for keys in (range(500), ["name %06d" % n for n in range(264)]):
+        machine = holding({key: HIGHEST for key in keys})
         before = machine.snapshot()
         assert BYTES_MAX - 17 < len(before) <= BYTES_MAX
-        more = "another place"
+        more = "another key"
         for command in (set_command(more, ""), add_command(more, 1), cas_command(more, None, 1)):
             assert machine.check(command) == COMMITTED
             assert machine.apply(command) == FULL
         assert machine.snapshot() == before
-        assert machine.apply(set_command(places[0], LOWEST)) == COMMITTED
-        assert machine.apply(delete_command(places[0])) == COMMITTED
+        assert machine.apply(set_command(keys[0], LOWEST)) == COMMITTED
+        assert machine.apply(delete_command(keys[0])) == COMMITTED
         assert machine.apply(add_command("x", 1)) == COMMITTED
 
 
 def test_snapshot_and_digest_do_not_know_the_order():
     pairs = [("name%d" % (i * 7 % 50), i) for i in range(50)] + [(i, str(i)) for i in range(9)]
     one, two = Database(), holding({"gone": 1})
-    for place, value in pairs:
-        one.apply(set_command(place, value))
-    for place, value in reversed(pairs):
-        two.apply(set_command(place, value))
+    for key, value in pairs:
+        one.apply(set_command(key, value))
+    for key, value in reversed(pairs):
+        two.apply(set_command(key, value))
     assert one.digest() != two.digest()
     two.apply(delete_command("gone"))
     assert one.snapshot() == two.snapshot()
@@ -194,8 +194,8 @@ def test_a_bad_snapshot_changes_nothing():
     good = holding({"a": 1, "b": "on", "c": ""}).snapshot()
     bad = [good[:size] for size in range(len(good)) if size not in (0, 3, 8)]
     bad += [
-        b"\x01a\xff",  # a place without a value
-        b"\xff\x01a",  # a value without a place
+        b"\x01a\xff",  # a key without a value
+        b"\xff\x01a",  # a value without a key
         b"\x01a\x00\x01a\x00",  # twice
         good + b"\x00",
     ]

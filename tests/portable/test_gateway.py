@@ -2,7 +2,7 @@
 
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
-from raftnow.firmware.gateway.entities import identifier, level, place_of, typed
+from raftnow.firmware.gateway.entities import identifier, key_of, level, typed
 from raftnow.firmware.gateway.gateway import ACTIVE, NO_ROUTER, REJECTED, Settings, read_status
 from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.raft.database import set_command
@@ -78,8 +78,8 @@ class House(Testbed):
     def told(self, topic):
         return self.broker.kept.get("raftnow/demo/" + topic)
 
-    def want(self, place, text):
-        self.broker.want("raftnow/demo/database/%s/set" % place, text)
+    def want(self, key, text):
+        self.broker.want("raftnow/demo/database/%s/set" % key, text)
 
 
 def test_a_node_that_does_not_lead_serves():
@@ -306,8 +306,8 @@ def test_a_home_assistant_that_starts_is_told_all():
 def test_what_nobody_can_mean_is_rejected_and_harms_nobody():
     house = House()
     answers = []
-    for place, text in (("1", "22.5"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
-        house.want(place, text)
+    for key, text in (("1", "22.5"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
+        house.want(key, text)
     house.until(lambda: len([1 for topic, _ in house.broker.said if "result" in topic]) >= 5)
     answers = [text for topic, text in house.broker.said if topic == "raftnow/demo/result"]
     assert "1 to 22.5: it must be a whole number" in answers[0]
@@ -321,9 +321,9 @@ def test_a_value_keeps_its_type():
         raises(ValueError, typed, 3, text)
 
 
-def test_places_come_back_from_topics():
-    for place in (0, 77, "lamp", "a b", "50 %/+#", "ü"):
-        assert place_of(level(place)) == place
+def test_keys_come_back_from_topics():
+    for key in (0, 77, "lamp", "a b", "50 %/+#", "ü"):
+        assert key_of(level(key)) == key
     assert identifier("a b/ü") == "a_20_b_2f__fc_"
 
 
@@ -344,7 +344,7 @@ def test_settings_say_what_is_wrong():
     raises(ConfigError, Settings, good | {"entities": {"lamp": {"component": "#"}}}, "demo")
 
 
-def test_a_place_is_set_while_nobody_looks():
+def test_a_key_is_set_while_nobody_looks():
     house = House()
     house.at_leader(lambda raft: raft.propose(set_command("door", "open")))
     house.until(lambda: house.told("database/door") == "open")

@@ -1,6 +1,6 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
-from raftnow.firmware.gateway.entities import BrokerConnection, identifier, level, place_of, typed
+from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_of, level, typed
 from raftnow.firmware.gateway.gateway import ACTIVE
 from raftnow.firmware.gateway.mqtt import WANTED_MAX
 from raftnow.raft import membership
@@ -366,7 +366,7 @@ def test_every_key_has_a_legal_topic_of_its_own():
     for code in codes:
         for key in ("k%s41" % chr(code), chr(code)):
             if not "0" <= key <= "9" or len(key) > 1:
-                assert is_legal_topic(level(key)) and place_of(level(key)) == key, hex(code)
+                assert is_legal_topic(level(key)) and key_of(level(key)) == key, hex(code)
                 assert max(identifier(key)) <= "z", hex(code)
 
 

@@ -32,8 +32,8 @@ class Generations(Testbed):
                     self.rejoined.append(node.number)
                     node.boot()
                 if node.raft.role == LEADER:
-                    place = node.driver.journal.generation, node.raft.term, node.number
-                    self.leaders.add(place)
+                    leadership = node.driver.journal.generation, node.raft.term, node.number
+                    self.leaders.add(leadership)
 
     def recover(self, number, generation):
         """What `raftnow cluster recover` does with the node that continues."""
@@ -116,7 +116,9 @@ def test_lost_nodes_that_return_become_learners():
     testbed.boot(1, 2, 3)
     testbed.run(5000)
     assert sorted(testbed.rejoined) == [1, 2, 3, 5]
-    assert {place[0] for place in testbed.leaders} == {2}, "nobody leads the old generation"
+    assert {leadership[0] for leadership in testbed.leaders} == {2}, (
+        "nobody leads the old generation"
+    )
     assert {testbed.members()[n][0] for n in (1, 2, 3, 5)} == {2}
     assert testbed.values() == {n: 8 for n in range(1, 6)}
     testbed.write(9)
@@ -129,7 +131,7 @@ def test_lost_nodes_give_up_what_they_wrote_meanwhile():
     testbed.cut = {(a, b) for a in range(1, 6) for b in range(1, 6) if (a < 4) != (b < 4)}
     testbed.boot(1, 2, 3)
     testbed.run(1500)
-    assert {place[0] for place in testbed.leaders} == {1, 2}
+    assert {leadership[0] for leadership in testbed.leaders} == {1, 2}
     old = [n for n in (1, 2, 3) if testbed[n].raft.role == LEADER][0]
     testbed[old].driver.replica.propose(set_command(0, 66), lambda *told: None)
     testbed.run(300)

@@ -19,7 +19,7 @@ from tests.portable.network import LONG_MS, Table, led, name, raises, told
 
 
 def values(table, me):
-    return [table[me].machine.get(place) for place in range(5)]
+    return [table[me].machine.get(key) for key in range(5)]
 
 
 def test_a_write_reaches_everybody():

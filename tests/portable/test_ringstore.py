@@ -344,11 +344,11 @@ def test_missing_marks_are_completed_at_the_next_start():
     fill(journal, range(11, 250))
     first, second = journal.store._chain
     for sector, at, torn in ((older, 29, 0xFF), (first, 28, 0x07), (first, 29, 0x3F)):
-        place = sector * SECTOR + at
-        assert chip.image[place] == 0
-        chip.image[place] = torn
+        address = sector * SECTOR + at
+        assert chip.image[address] == 0
+        chip.image[address] = torn
         assert opened(chip)[1].term == 249
-        assert chip.image[place] == 0, (sector, at)
+        assert chip.image[address] == 0, (sector, at)
 
 
 def test_an_incomplete_state_is_removed_from_its_newest_sector_on():
@@ -401,7 +401,7 @@ def leave_undecided(chip, at):
 
 def test_an_undecided_bit_is_decided_at_the_next_start():
     """Found by make powercuts: a record was torn at one start, and complete at the next."""
-    for place in ("record", "header"):
+    for where in ("record", "header"):
         for before, after in ((True, False), (False, True)):
             chip = flash()
             journal, _ = opened(chip)
@@ -410,7 +410,7 @@ def test_an_undecided_bit_is_decided_at_the_next_start():
             fill(journal, range(1, 250))
             first, newest = journal.store._chain
             at = newest * SECTOR + 12
-            if place == "record":
+            if where == "record":
                 at = newest * SECTOR + journal.store._at - 2
                 chip.image[newest * SECTOR + journal.store._at - 21] = 0xFF  # no mark yet
             else:
@@ -421,4 +421,4 @@ def test_an_undecided_bit_is_decided_at_the_next_start():
             journal, found = opened(chip)
             fill(journal, (1000,))
             chip._rng = Weakly(after)
-            assert opened(chip)[1].term == 1000, (place, before)
+            assert opened(chip)[1].term == 1000, (where, before)

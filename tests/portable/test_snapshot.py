@@ -10,7 +10,7 @@ from raftnow.raft.wire import FREE_IN_SNAPSHOT, HEADER_SIZE, TAG_SIZE
 from tests.portable.network import Table, holding, led, name, raises, told
 from tests.portable.testbed import Testbed
 
-EMPTY = b"\0\0\x14\0" + bytes(20)  # no members, no sessions, no places
+EMPTY = b"\0\0\x14\0" + bytes(20)  # no members, no sessions, no keys
 
 
 def small():

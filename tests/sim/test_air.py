@@ -17,11 +17,11 @@ DIFS_US = PROFILES["radio"].difs_us
 HIDDEN = {A: (0, 0), B: (300, 0), C: (150, 0)}  # A and B are heard at C, and not by each other
 
 
-def stations(profile="plain", seed=1, macs=(A, B, C), places=None):
+def stations(profile="plain", seed=1, macs=(A, B, C), positions=None):
     air = Air(random.Random(seed), profile)
     for mac in macs:
         air.station(mac)
-    for mac, position in (places or {}).items():
+    for mac, position in (positions or {}).items():
         air.place(mac, position)
     return air
 
@@ -159,8 +159,8 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
     """Frames overlap only if they begin in the same slot. Each frame is finished once. Frames that
     overlap count as busy time once."""
     dice = random.Random(1)
-    places = {mac: (dice.uniform(0, 30), dice.uniform(0, 30)) for mac in (A, B, C, D, E)}
-    air = stations("radio", 1, (A, B, C, D, E), places)
+    positions = {mac: (dice.uniform(0, 30), dice.uniform(0, 30)) for mac in (A, B, C, D, E)}
+    air = stations("radio", 1, (A, B, C, D, E), positions)
     sent = []
     for now_us in range(0, 2_000_000, 20_000):
         sent += told(air, now_us)
@@ -180,7 +180,7 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
 
 
 def test_two_nodes_that_do_not_hear_each_other_collide_at_a_third():
-    air = stations("radio", places=HIDDEN)
+    air = stations("radio", positions=HIDDEN)
     air.submit(0, A, 250)
     air.submit(900, B, 250)  # long after A has begun
     assert [heard for _, _, heard, _ in told(air)] == [[], []]
@@ -194,7 +194,7 @@ def test_two_nodes_that_do_not_hear_each_other_collide_at_a_third():
 def test_a_much_stronger_frame_is_received(metres, received):
     """A signal loses 30 dB for each tenfold distance, so 10 dB are a ratio of 10 ** (1/3) =
     2.15."""
-    air = stations("radio", places={**HIDDEN, C: (metres, 0)})
+    air = stations("radio", positions={**HIDDEN, C: (metres, 0)})
     air.submit(0, A, 250)
     air.submit(900, B, 250)
     heard = {frame.sender.mac: [mac for mac, _ in h] for _, frame, h, _ in told(air)}
@@ -202,7 +202,7 @@ def test_a_much_stronger_frame_is_received(metres, received):
 
 
 def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
-    air = stations("radio", places={A: (0, 0), B: (0, 10), C: (60, 80)})
+    air = stations("radio", positions={A: (0, 0), B: (0, 10), C: (60, 80)})
     air.submit(0, A, 9)
     assert told(air)[0][2] == [(B, -50), (C, -80)]
     for number, (rate, row) in enumerate(RATES.items(), 1):
@@ -285,7 +285,7 @@ def test_noise_destroys_frames_and_makes_stations_wait(profile):
 
 
 def test_calm_ends_all_faults_except_cuts():
-    air = stations("radio", places={A: (0, 0), B: (5000, 0), C: (9000, 0)})
+    air = stations("radio", positions={A: (0, 0), B: (5000, 0), C: (9000, 0)})
     air.set_loss(0.5, A, B)
     air.set_delay(5, 9)
     air.set_duplicate(0.5)

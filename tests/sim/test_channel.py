@@ -237,8 +237,8 @@ def test_a_visit_is_longer_once_for_an_answer_that_takes_long():
     node = world.nodes[1]
     channels = node.driver.channels
     assert world.run_until_true(lambda: node.channel != channels.home, 10_000)
-    place, since_ms = node.channel, world.now_ms
-    while node.channel == place:
+    visited, since_ms = node.channel, world.now_ms
+    while node.channel == visited:
         channels.stay(node.driver.replica.now_ms())
         world.run(5)
     assert 90 <= world.now_ms - since_ms <= 160

@@ -88,14 +88,14 @@ def test_80_by_24_letters_are_enough():
 def put(cluster, **values):
     """Change the database to only these values, as a line is short."""
     with cluster.link() as link:
-        for place in range(5):
-            assert link.ask("delete", 1, place, (), 10).state == "committed"
+        for key in range(5):
+            assert link.ask("delete", 1, key, (), 10).state == "committed"
         for name, value in values.items():
             assert link.set(None, name, value, 10).state == "committed"
 
 
 @pytest.mark.slow
-def test_a_place_has_a_column():
+def test_a_key_has_a_column():
     async def script(pilot, app, cluster):
         values = {"lamp": "on", "a very long name": "x" * 40}
         await asyncio.to_thread(put, cluster, **values)

@@ -54,8 +54,8 @@ def acts(window):
     return [text.removeprefix(FAULT) for text in texts if text.startswith(FAULT)]
 
 
-def places(window):
-    """The place of each node, px."""
+def positions(window):
+    """The position of each node, px."""
     return {node: (round(at.x()), round(at.y())) for node, at in window.topology._points.items()}
 
 
@@ -144,7 +144,7 @@ def test_the_menu_of_a_node_has_five_actions_and_kill_crosses_it_out(window, qtb
 def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, is_injected):
     window.actions_by_name["tour"].trigger()
     before = None
-    while before != (now := places(window)):  # until the nodes do not move any more
+    while before != (now := positions(window)):  # until the nodes do not move any more
         before = now
         qtbot.wait(500)
     if is_injected:
@@ -153,12 +153,12 @@ def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, 
     seen = []
 
     def is_replaced():
-        seen.append(places(window))
+        seen.append(positions(window))
         return window.model.nodes[1].silent and window.model.leader() == 2
 
     qtbot.waitUntil(is_replaced)
     qtbot.wait(500)  # time to begin a move that must not happen
-    assert all(one == before for one in [*seen, places(window)])
+    assert all(one == before for one in [*seen, positions(window)])
 
 
 def test_a_split_network_looks_split(window, qtbot, cluster):

@@ -66,12 +66,12 @@ def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
     window.docks.show("logs")
     qtbot.waitUntil(lambda: window.logs.columnCount() == 3)
     qtbot.waitUntil(lambda: window.logs.item(4, 2).text() == "1")
-    assert "set place 2 to 34\ncommitted" in window.logs.item(4, 2).toolTip()
+    assert "set key 2 to 34\ncommitted" in window.logs.item(4, 2).toolTip()
     window.logs.cellClicked.emit(4, 2)
     message = window.frames.heard.message
     assert [entry[0] for entry in message.entries] == [1] and message.prev_index == 2
     fields = window.frames.fields.toPlainText().split("\n")
-    assert fields[fields.index("entry 3") + 1] == "set place 2 to 34"
+    assert fields[fields.index("entry 3") + 1] == "set key 2 to 34"
 
 
 def test_a_click_does_not_search_the_whole_history(qtbot, monkeypatch):
@@ -127,12 +127,12 @@ def test_clicks_and_keys_choose_nodes_and_values(window, qtbot):
     assert window.topology.selected == 1
     assert "Node 1 is chosen" in window.topology.accessibleDescription()
     window.database.cellClicked.emit(4, 2)
-    assert (window.topology.selected, window.form.place.text()) == (3, "4")
+    assert (window.topology.selected, window.form.key.text()) == (3, "4")
     window.database.setFocus()
     window.database.setCurrentCell(1, 0)
     qtbot.keyClick(window.database, Qt.Key.Key_Right)
     qtbot.keyClick(window.database, Qt.Key.Key_Return)
-    assert (window.topology.selected, window.form.place.text()) == (2, "1") and window.player.live
+    assert (window.topology.selected, window.form.key.text()) == (2, "1") and window.player.live
     assert window.form.node.text() == "", "a click does not fill in the node"
 
 

@@ -27,23 +27,23 @@ async def main(cluster):
 def window(open_window, tmp_path, qtbot):  # noqa: F811
     with Demo(3, app={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo.cluster.port, demo.cluster.secret, name="demo")
-        qtbot.waitUntil(lambda: len(places(window)) == 18)
-        qtbot.wait(300)  # the nodes move to their places
+        qtbot.waitUntil(lambda: len(areas(window)) == 18)
+        qtbot.wait(300)  # the nodes move to their positions
         yield window
 
 
-def places(window):
+def areas(window):
     """{(node, kind): (its middle, the part)}"""
-    found = window.topology._parts._places
+    found = window.topology._parts._areas
     return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in found}
 
 
 def shown(window, node, kind, pin, what):
-    return places(window)[node, kind, pin][1][what]
+    return areas(window)[node, kind, pin][1][what]
 
 
 def click(window, qtbot, *which, share=0.5, **how):
-    box = places(window)[which][0]
+    box = areas(window)[which][0]
     at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
     qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **how)
 
@@ -79,7 +79,7 @@ def test_a_node_measures_the_value_of_a_slider(window, qtbot):
 
 def test_nodes_without_power_have_no_parts_and_a_key_slows_time(window, qtbot):
     window.faults.inject("kill 1")
-    qtbot.waitUntil(lambda: len(places(window)) == 12)
+    qtbot.waitUntil(lambda: len(areas(window)) == 12)
     window.actions_by_name["still"].trigger()
     qtbot.waitUntil(lambda: "time is stopped" in window.state.text())
     since_ms = window.now_ms()

@@ -19,7 +19,7 @@ from tests.viewer.test_viewer import open_window  # noqa: F401
 
 
 class Reader(QPainter):
-    """Notes each text that is drawn, and its place."""
+    """Notes each text that is drawn, and its position."""
 
     def drawText(self, *given):
         box, _, text = given
@@ -55,7 +55,7 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
         window._scale(percent)
         window.resize(1366, 768)
         qtbot.waitUntil(lambda: len(window.model.nodes) == nodes)
-        qtbot.wait(1000)  # the nodes move to their places
+        qtbot.wait(1000)  # the nodes move to their positions
         texts = written(window.topology)
         window._scale(100)
         assert {"1", str(nodes), "this host", "leader"} <= {text[0] for text in texts}

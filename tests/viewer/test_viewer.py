@@ -57,13 +57,13 @@ def open_window(qtbot):
 @pytest.fixture
 def window(open_window, cluster, qtbot):
     one = open_window(cluster.port, cluster.secret)
-    qtbot.waitUntil(lambda: one.model.leader() == 1 and len(one.model.places()) == 5)
+    qtbot.waitUntil(lambda: one.model.leader() == 1 and len(one.model.keys()) == 5)
     qtbot.waitUntil(lambda: column(one, 4).get("4") == "0")
     return one
 
 
 def column(window, column):
-    """{place: value} in one column of the table of databases."""
+    """{key: value} in one column of the table of databases."""
     table = window.database
     heads = [table.verticalHeaderItem(row) for row in range(table.rowCount())]
     cells = [table.item(row, column) for row in range(table.rowCount())]
@@ -82,18 +82,18 @@ def boxes(window):
     return [box.text() for box in window.findChildren(QMessageBox) if box.isVisible()]
 
 
-def fill(window, node, place, *values):
+def fill(window, node, key, *values):
     form = window.form
     fields = (form.expected, form.value)[-len(values) :] if values else ()
-    for field, text in zip((form.node, form.place, *fields), (node, place, *values), strict=True):
+    for field, text in zip((form.node, form.key, *fields), (node, key, *values), strict=True):
         field.setText(str(text))
 
 
-def do(window, qtbot, what, place, *values):
+def do(window, qtbot, what, key, *values):
     """Make the change `what` through node 3; return the text of the result."""
     form = window.form
     form.what.setCurrentText(what)
-    fill(window, 3, place, *values)
+    fill(window, 3, key, *values)
     form.submit()
     qtbot.waitUntil(lambda: form.command.finished)
     qtbot.waitUntil(lambda: form.command.text in form.result.text())
@@ -110,7 +110,7 @@ def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
         qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
     qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.result.text())
     do(window, qtbot, "set", 2, 35)
-    said = "set place 2 to 35: committed"
+    said = "set key 2 to 35: committed"
     qtbot.waitUntil(lambda: said in window.news.text())
 
 
@@ -128,8 +128,8 @@ def test_add_compare_and_what_the_nodes_reject(window, qtbot):
         ("x", "0", "1", "node", "node must be a whole number"),
         ("300", "0", "1", "node", "node 300 is outside 1..223"),
         ("9", "0", "1", "node", "node 9 has not been heard, only 1, 2, 3, 4, 5"),
-        ("1", "", "1", "place", "place is missing"),
-        ("1", "70000", "1", "place", "a number of 0 to 65535"),
+        ("1", "", "1", "key", "key is missing"),
+        ("1", "70000", "1", "key", "a number of 0 to 65535"),
         ("1", "0", "4000000000", "value", "does not fit into 32 bits"),
     ],
 )
@@ -137,7 +137,7 @@ def test_the_form_explains_what_is_wrong(window, node, index, value, field, word
     fill(window, node, index, value)
     window.form.submit()
     assert words in window.form.result.text() and window.form.command is None
-    assert getattr(window.form, field).property("wrong") and window.form.place.text() == index
+    assert getattr(window.form, field).property("wrong") and window.form.key.text() == index
 
 
 def test_names_texts_and_a_full_database(open_window, qtbot):
@@ -153,11 +153,11 @@ def test_names_texts_and_a_full_database(open_window, qtbot):
         assert "the database is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
         one.form.what.setCurrentText("set")
-        for place, value, wrong, words in (
-            ("k" * 33, 1, one.form.place, "a name of 1 to 32 bytes"),
+        for key, value, wrong, words in (
+            ("k" * 33, 1, one.form.key, "a name of 1 to 32 bytes"),
             ("guests", "two", one.form.value, "must be a whole number, as there is one (2)"),
         ):
-            fill(one, 3, place, value)
+            fill(one, 3, key, value)
             one.form.submit()
             assert words in one.form.result.text() and wrong.property("wrong")
 
@@ -170,11 +170,11 @@ def test_a_change_with_indeterminate_result_can_be_repeated_and_is_made_once(
     with monkeypatch.context() as patch:
         patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
         assert "indeterminate" in do(window, qtbot, "add", 2, 4)
-    place = window.form.command.session, window.form.command.sequence
+    key = window.form.command.session, window.form.command.sequence
     cluster.network.loses = lambda datagram: False
     qtbot.mouseClick(window.form.again, Qt.MouseButton.LeftButton)
     qtbot.waitUntil(lambda: "committed" in window.form.result.text())
-    assert (window.form.command.session, window.form.command.sequence) == place
+    assert (window.form.command.session, window.form.command.sequence) == key
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 
 
@@ -198,7 +198,7 @@ def test_a_change_after_the_leader_was_killed_goes_to_another_node(window, qtbot
     QApplication.activePopupWidget().close()
     cluster.kill(1)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
-    window.form.place.setText("2")
+    window.form.key.setText("2")
     window.form.value.setText("34")
     window.form.submit()
     qtbot.waitUntil(lambda: window.form.command.finished)

@@ -189,14 +189,14 @@ def test_hosts_hear_each_other(air):
 
 def test_a_further_client_ends_no_subscription(air):
     network = Network(air)
-    places = [("10.0.0.1", port) for port in range(protocol.SUBSCRIBERS_MAX + 1)]
-    subscriptions = [network.subscribe(place) for place in places]
+    addresses = [("10.0.0.1", port) for port in range(protocol.SUBSCRIBERS_MAX + 1)]
+    subscriptions = [network.subscribe(address) for address in addresses]
     assert [told[3] for _, told in subscriptions[:-1]] == [
         protocol.WELCOME
     ] * protocol.SUBSCRIBERS_MAX
     assert subscriptions[-1][1] == protocol.rejected(protocol.FULL)
-    network.hears((subscriptions[0][0].subscribe(stays=False), places[0]))
-    assert network.subscribe(places[-1])[1][3] == protocol.WELCOME
+    network.hears((subscriptions[0][0].subscribe(stays=False), addresses[0]))
+    assert network.subscribe(addresses[-1])[1][3] == protocol.WELCOME
 
 
 def test_strangers_are_not_served_and_get_no_long_answers(air):
@@ -223,9 +223,9 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
         protocol.find(8, b"mine"),
         *said,
     ]
-    for place in (at_owner, at_thief):
+    for address in (at_owner, at_thief):
         for datagram in tries:
-            answers = network.hears((datagram, place), now_ms=100)
+            answers = network.hears((datagram, address), now_ms=100)
             assert sum(len(told) for told, _ in answers) <= len(datagram)
             assert all(told[3] in (protocol.PROVE, protocol.REJECTED) for told, _ in answers)
     assert air.sent == [admin_request]
@@ -233,14 +233,14 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
 
 def test_a_delayed_datagram_is_rejected(air):
     network = Network(air)
-    place = ("10.0.0.1", 5)
-    subscription, _ = network.subscribe(place)
+    address = ("10.0.0.1", 5)
+    subscription, _ = network.subscribe(address)
     held = subscription.send(bytes(35))
-    [(answer, _)] = network.hears((held, place), now_ms=8000)
+    [(answer, _)] = network.hears((held, address), now_ms=8000)
     assert answer[3] == protocol.PROVE and air.sent == []
     subscription.challenged(answer)
     network.hears(
-        (subscription.subscribe(), place), (subscription.send(bytes(36)), place), now_ms=8000
+        (subscription.subscribe(), address), (subscription.send(bytes(36)), address), now_ms=8000
     )
     assert air.sent == [bytes(36)]
 
@@ -250,19 +250,19 @@ def test_a_stolen_signature_gives_no_second_subscription(air):
     network = Network(air)
     client = Subscription(SECRET, b"mine")
     for port in range(protocol.SUBSCRIBERS_MAX + 1):
-        place = ("10.0.0.9", port)
-        [(question, _)] = network.hears((protocol.find(7, client.name), place))
+        address = ("10.0.0.9", port)
+        [(question, _)] = network.hears((protocol.find(7, client.name), address))
         assert client.challenged(question)
-        network.hears((client.subscribe(), place))
+        network.hears((client.subscribe(), address))
     assert len(network.collector._subscribers) == 1
     assert network.subscribe(("10.0.0.1", 5))[1][3] == protocol.WELCOME
 
 
 def test_datagrams_pass_through_a_console():
     data = bytes(range(256)) * 5
-    place, other = b"\x0a\0\0\1\x14\xbe", b"\x7d\x5d\x03\x23\x14\xbe"
-    line = b"raftnow: text\r\n" + wrap(place, data) + b"\r\nmore" + wrap(other, b"")
-    assert not set(b"\x03\x04\x0a\x0d") & set(wrap(place, data))
+    address, other = b"\x0a\0\0\1\x14\xbe", b"\x7d\x5d\x03\x23\x14\xbe"
+    line = b"raftnow: text\r\n" + wrap(address, data) + b"\r\nmore" + wrap(other, b"")
+    assert not set(b"\x03\x04\x0a\x0d") & set(wrap(address, data))
     pieces = line.split(b"\x7e")
-    assert [unwrap(p) for p in pieces if unwrap(p)] == [(data, place), (b"", other)]
-    assert unwrap(wrap(place, data)[1:-1][:-1]) is None
+    assert [unwrap(p) for p in pieces if unwrap(p)] == [(data, address), (b"", other)]
+    assert unwrap(wrap(address, data)[1:-1][:-1]) is None

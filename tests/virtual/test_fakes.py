@@ -128,8 +128,8 @@ def test_the_raft_partition_lies_behind_the_application(boards):
     """Measured: `vfs` comes after it."""
     start(boards, "A")
     found = "[p.info()[2:5] for p in esp32.Partition.find(esp32.Partition.TYPE_DATA)][2:]"
-    places = "[(2359296, 262144, 'raft'), (2621440, 1572864, 'vfs')]"
-    assert answer(boards, "A", found) == places
+    partitions = "[(2359296, 262144, 'raft'), (2621440, 1572864, 'vfs')]"
+    assert answer(boards, "A", found) == partitions
 
 
 def test_ticks_wrap_at_2_to_the_30(boards):

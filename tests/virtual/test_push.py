@@ -105,7 +105,7 @@ def test_an_app_is_pushed_and_replaced_by_the_one_before(site):
     code, told = site.push(FIRST)
     assert code == 0 and len(re.findall(r"node \d  example\.py  for", told)) == 3, told
     for bad, error in (
-        ("async def main(cluster):\n    await cluster.set(-1, 1)\n", "line 2: ValueError: a place"),
+        ("async def main(cluster):\n    await cluster.set(-1, 1)\n", "line 2: ValueError: a key"),
         (HOARDS, r"line \d took the memory that Wi-Fi needs and was stopped"),
     ):
         code, told = site.push(bad)

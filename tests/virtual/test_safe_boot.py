@@ -304,8 +304,8 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
     assert "safe mode: %d crashes" % MANY in console and "triggered" not in console
     entries = log(boards)
     assert entries.count("MemoryError(") == MANY
-    places = re.findall(r'driver\.py", line \d+, in step\n', entries)
-    assert len(places) == MANY, "the traceback shows where it was"
+    locations = re.findall(r'driver\.py", line \d+, in step\n', entries)
+    assert len(locations) == MANY, "the traceback shows where it was"
 
 
 # --- the LED ---

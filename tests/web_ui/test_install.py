@@ -27,8 +27,8 @@ from raftnow.raft.message import STALE
 
 async def main(cluster):
     await cluster.set(cluster.me, 1)
-    for place in (1, 2, 3):
-        while not await cluster.get(place, STALE):
+    for key in (1, 2, 3):
+        while not await cluster.get(key, STALE):
             await asyncio.sleep(0.1)
     print("all three are here")
 """

@@ -54,11 +54,11 @@ async def until(screen, is_there):
 def test_a_change_is_made_and_a_wrong_one_is_explained():
     async def script(browser):
         screen = await socket(browser)
-        await until(screen, lambda view_state: view_state["places"])
+        await until(screen, lambda view_state: view_state["keys"])
         for wrong in ("?", "[]", '["_news"]', '["go", []]', '["go", NaN]', '["set", 1, 2]'):
             await screen.send_str(wrong)
         await screen.send_json(["set", "2", "34"])
-        view_state = await until(screen, lambda view_state: view_state["places"][2][1] == "34")
+        view_state = await until(screen, lambda view_state: view_state["keys"][2][1] == "34")
         assert view_state["title"] == "Node 1 leads" and len(view_state["nodes"]) == 5
         await screen.send_json(["set", "2", "many"])
         view_state = await until(screen, lambda view_state: view_state["notices"])

@@ -58,11 +58,11 @@ class Application:
 
     def read(self, address: int, form: str) -> tuple:
         """Read values at an address; `form` is a format of the module struct."""
-        data, at = self._place(address, struct.calcsize(form))
+        data, at = self._locate(address, struct.calcsize(form))
         return struct.unpack_from(form, data, at)
 
     def write(self, address: int, data: bytes) -> None:
-        held, at = self._place(address, len(data))
+        held, at = self._locate(address, len(data))
         held[at : at + len(data)] = data
 
     def find(self, data: bytes, step: int = 4) -> Iterator[int]:
@@ -74,7 +74,7 @@ class Application:
                     yield segment.addr + at
                 at = segment.data.find(data, at + 1)
 
-    def _place(self, address, size):
+    def _locate(self, address, size):
         for segment in self._image.segments:
             if 0 <= address - segment.addr <= len(segment.data) - size:
                 return segment.data, address - segment.addr

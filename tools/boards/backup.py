@@ -1,6 +1,6 @@
 """Saves the whole database in a text file, and restores it.
 
-    {"cluster": name, "taken": UTC, "applied_index": log index, "values": {place: value}}
+    {"cluster": name, "taken": UTC, "applied_index": log index, "values": {key: value}}
 
 A value is a number or a text. People may edit a backup.
 """
@@ -8,7 +8,7 @@ A value is a number or a text. People may edit a backup.
 import json
 import time
 
-from raftnow.host_ui.client.database import change_text, read_place
+from raftnow.host_ui.client.database import change_text, read_key
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.database import delete_command, set_command
@@ -45,10 +45,10 @@ def save(backup, path):
 
 
 def load(path):
-    """The database in the backup at `path`, as {place: value}. Raises BoardError."""
+    """The database in the backup at `path`, as {key: value}. Raises BoardError."""
     try:
         values = json.loads(read_text(path))["values"]
-        values = {read_place(place): value for place, value in values.items()}
+        values = {read_key(key): value for key, value in values.items()}
         changes({}, values)
     except OSError as error:
         raise BoardError("cannot read %s: %s" % (path, error.strerror)) from None
@@ -72,17 +72,17 @@ def changes(present, wanted):
     """The commands that turn the database `present` into `wanted`: [(text for a person, command)].
     Commands that need more space come last. Raises ValueError if a value is not possible."""
     done = [
-        (change_text(place, value, None), delete_command(place))
-        for place, value in present.items()
-        if place not in wanted
+        (change_text(key, value, None), delete_command(key))
+        for key, value in present.items()
+        if key not in wanted
     ]
     commands = []
-    for place, value in wanted.items():
-        before = present.get(place)
+    for key, value in wanted.items():
+        before = present.get(key)
         if before != value:
-            command = set_command(place, value)
-            grows = len(command) - (0 if before is None else len(set_command(place, before)))
-            commands.append((grows, change_text(place, before, value), command))
+            command = set_command(key, value)
+            grows = len(command) - (0 if before is None else len(set_command(key, before)))
+            commands.append((grows, change_text(key, before, value), command))
     return done + [command[1:] for command in sorted(commands)]
 
 

@@ -4,7 +4,7 @@ Each step looks at what is there and does what is missing, so that whatever ende
 next one completes it:
 
 1. MicroPython with our firmware in it, and the partition table, unless the board has both;
-2. a place in the cluster file for each board, saved before any board gets its config;
+2. an entry in the cluster file for each board, saved before any board gets its config;
 3. the files of the board; then it is started, and says that it is up.
 """
 
@@ -225,7 +225,7 @@ class Flash:
     # --- the cluster ---
 
     def _assign(self, identities):
-        """The Cluster, with a place for each of these boards, and saved."""
+        """The Cluster, with an entry for each of these boards, and saved."""
         is_new = not self._path.exists()
         if is_new:
             # Its collector is looked for wherever this host is connected. A neighbour may have made
@@ -345,9 +345,9 @@ def _alone(folder):
         with contextlib.suppress(ImportError, OSError):
             import fcntl
 
-            place = os.open(folder, os.O_RDONLY)
-            stack.callback(os.close, place)
-            fcntl.flock(place, fcntl.LOCK_EX)
+            descriptor = os.open(folder, os.O_RDONLY)
+            stack.callback(os.close, descriptor)
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
 
 

@@ -87,11 +87,11 @@ class Interpreter:
         """The strings of a pool; none if there is no pool."""
         try:
             *_, length, hashes, sizes = self._read(address, _POOL.format)
-            places = self._read(address + _POOL.size, "<%dI" % length)
+            pointers = self._read(address + _POOL.size, "<%dI" % length)
             sizes = self._read(sizes, "%dB" % length)
             hashes = self._read(hashes, "<%dH" % length)
             texts = [
-                self._read(*at)[0] for at in zip(places, map("%ds".__mod__, sizes), strict=True)
+                self._read(*at)[0] for at in zip(pointers, map("%ds".__mod__, sizes), strict=True)
             ]
         except ImageError:
             return []
@@ -229,17 +229,17 @@ class Tables:
     def __init__(self, address: int, strings: list[str], types: dict[str, int]):
         self._address = address
         self._types = types
-        self._places = {}
+        self._addresses = {}
         self._numbers = {}
         self.strings = strings
         self.data = bytearray()
 
     def add(self, data: bytes, step: int = 4) -> int:
         """Add `data`, if it is not there yet; returns its address, a multiple of `step`."""
-        if (data, step) not in self._places:
+        if (data, step) not in self._addresses:
             self.data += bytes(-len(self.data) % step) + data
-            self._places[data, step] = self._address + len(self.data) - len(data)
-        return self._places[data, step]
+            self._addresses[data, step] = self._address + len(self.data) - len(data)
+        return self._addresses[data, step]
 
     def add_strings(self, texts: set[str], previous: int) -> int:
         """Add a pool with those of `texts` that have no number yet; returns its address."""
@@ -249,10 +249,10 @@ class Tables:
         new = [text.encode() for text in self.strings[before:]]
         hashes = self.add(struct.pack("<%dH" % len(new), *map(_hash, new)))
         sizes = self.add(bytes(map(len, new)))
-        places = [self.add(text + b"\0", 1) for text in new]
+        pointers = [self.add(text + b"\0", 1) for text in new]
         is_sorted = _SORTED if new else 0  # A search in an empty sorted pool would never end.
         header = previous, before | is_sorted, len(new), len(new), hashes, sizes
-        return self.add(_words(*header, *places))
+        return self.add(_words(*header, *pointers))
 
     def add_module(self, module: Module) -> int:
         """Add a module; returns its address."""
@@ -267,9 +267,9 @@ class Tables:
         address = self.add(bytecode, 1)
         if not functions:
             return address
-        places = self.add(_words(*[self._code(*function) for function in functions]))
+        pointers = self.add(_words(*[self._code(*function) for function in functions]))
         is_generator = bytecode[0] >= 0x80 and bytecode[1] & 0x40 > 0
-        return self.add(struct.pack("<2x2B2I", 2, is_generator, address, places))
+        return self.add(struct.pack("<2x2B2I", 2, is_generator, address, pointers))
 
     def _constant(self, value) -> int:
         """A constant as a word: either the value itself, or its address."""

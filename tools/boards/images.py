@@ -80,7 +80,7 @@ class Image:
         table = data[partitions.TABLE_ADDRESS - kind.offset :][: partitions.TABLE_BYTES]
         applications = [one for one in partitions.unpack(table) if one.type == partitions.TYPE_APP]
         if applications not in ([partitions.STOCK_APPLICATION], [partitions.APPLICATION]):
-            raise ImageError("%s has its application in another place" % source)
+            raise ImageError("%s has its application at another offset" % source)
         start, size = partitions.APPLICATION.address, partitions.APPLICATION.size
         self.kind = kind
         self.data = data

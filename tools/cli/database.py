@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.host_ui.client.database import place_text, read_place, read_values, value_text
+from raftnow.host_ui.client.database import key_text, read_key, read_values, value_text
 from raftnow.host_ui.client.printing import echo, printable
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import backup as backups
@@ -19,7 +19,7 @@ group = typer.Typer()
 ANSWER_S = 10
 SHOWN = 10  # 'restore' shows at most so many changes
 
-Place = Annotated[str, typer.Argument(help="The name or number of the place.")]
+Key = Annotated[str, typer.Argument(help="The name or number of the key.")]
 Value = Annotated[
     str, typer.Argument(help="A whole number or a text, of the same kind as the old value.")
 ]
@@ -29,8 +29,8 @@ NUMBERS = {"ignore_unknown_options": True}  # so -4 is a value and not an option
 
 @group.command()
 def get(
-    place: Annotated[
-        str, typer.Argument(help="The name or number of a place. Without it, you see all.")
+    key: Annotated[
+        str, typer.Argument(help="The name or number of a key. Without it, you see all.")
     ] = "",
     node: Annotated[
         int, typer.Option(help="Ask this node for the newest values. It asks the leader.")
@@ -41,7 +41,7 @@ def get(
     """Show the values that each node has."""
     with connect(cluster) as link:
         try:
-            wanted = read_place(place) if place else None
+            wanted = read_key(key) if key else None
             if node:
                 link.wait_leader(ANSWER_S)
                 reading = link.read(node, ANSWER_S)
@@ -61,17 +61,17 @@ def get(
     if as_json:
         nodes = {
             node_id: {"applied_index": applied}
-            | ({"value": values.get(wanted)} if place else {"values": values})
+            | ({"value": values.get(wanted)} if key else {"values": values})
             for node_id, (applied, values) in held.items()
         }
         echo(json.dumps({"leader": leader, "nodes": nodes}))
         return
     columns = [values for _, values in held.values()]
     if wanted is not None and not any(wanted in column for column in columns):
-        fail("there is no %s: 'raftnow get' shows all places" % place_text(wanted))
-    places = [wanted] if place else dict.fromkeys(one for column in columns for one in column)
+        fail("there is no %s: 'raftnow get' shows all keys" % key_text(wanted))
+    keys = [wanted] if key else dict.fromkeys(one for column in columns for one in column)
     rows = [["", *("node %d" % node_id for node_id in held)]]
-    for one in places:
+    for one in keys:
         values = [value_text(column[one]) if one in column else "-" for column in columns]
         rows.append([printable(str(one)), *values])
     echo("\n".join(table(rows)))
@@ -79,7 +79,7 @@ def get(
 
 @group.command(name="set", context_settings=NUMBERS)
 def set_value(
-    place: Place,
+    key: Key,
     value: Value,
     only_if: Annotated[
         str | None,
@@ -89,41 +89,41 @@ def set_value(
 ):
     """Set a value, on all nodes."""
     if only_if is None:
-        change(cluster, "set", place, value)
-    change(cluster, "cas", place, only_if, value)
+        change(cluster, "set", key, value)
+    change(cluster, "cas", key, only_if, value)
 
 
 @group.command(context_settings=NUMBERS)
-def add(place: Place, delta: Delta, cluster: ClusterFile = ""):
+def add(key: Key, delta: Delta, cluster: ClusterFile = ""):
     """Add to a number."""
-    change(cluster, "add", place, delta)
+    change(cluster, "add", key, delta)
 
 
 @group.command()
-def delete(place: Place, cluster: ClusterFile = ""):
-    """Delete a place and its value."""
-    change(cluster, "delete", place)
+def delete(key: Key, cluster: ClusterFile = ""):
+    """Delete a key and its value."""
+    change(cluster, "delete", key)
 
 
-def change(cluster, what, place, *texts):
+def change(cluster, what, key, *texts):
     """Make a change of the kind `what`, print its result, and end."""
     with connect(cluster) as link:
         try:
-            place = read_place(place)
+            key = read_key(key)
             values = []
             if texts:  # the present value decides whether they are numbers or texts
                 reading = link.read(link.wait_leader(ANSWER_S), ANSWER_S, STALE)
                 database = reading.values_as(dict)
                 if database is None:
                     fail(reading.reason)
-                values = read_values(what, database.get(place), *texts)
-            command = link.ask(what, None, place, values, ANSWER_S)
+                values = read_values(what, database.get(key), *texts)
+            command = link.ask(what, None, key, values, ANSWER_S)
         except ValueError as error:
             fail(error)
     echo(command.text)
     if values and isinstance(values[-1], str) and texts[-1].lstrip("+-").isdigit():
         text = "%s holds a text, so the new value is a text, too: for a number, delete it first"
-        progress(text % place_text(place))
+        progress(text % key_text(key))
     raise typer.Exit(0 if command.state == "committed" else 1)
 
 

@@ -86,7 +86,7 @@ def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
     if seed is None:
         return []
     # There are gaps between the ranges, as a node that stands only a moment later may win.
-    parts = [(place / count, (place + 0.5) / count) for place in range(count)]
+    parts = [(position / count, (position + 0.5) / count) for position in range(count)]
     Random(seed).shuffle(parts)
     return parts
 
@@ -252,8 +252,8 @@ class LiveWorld(AppWorld):
         where = error.__traceback__
         while where.tb_next:
             where = where.tb_next
-        place = where.tb_frame.f_code.co_name
-        why = "after %s in %s: %s" % (type(error).__name__, place, error)
+        function = where.tb_frame.f_code.co_name
+        why = "after %s in %s: %s" % (type(error).__name__, function, error)
         self.reset_after_crash(node.id, why)
 
     # Radio, with the collector

@@ -134,7 +134,7 @@ class Checks(SafetyChecks):
         self._executions = {}  # index -> {command that the state machine applies: its answer}
         self._asked = {}  # command -> how often clients proposed it
         self._rejected = {}  # command -> the Proposal that was rejected for certain
-        self._places = {}  # command -> index at which it is committed
+        self._committed_at = {}  # command -> index at which it is committed
 
     # The world calls these.
 
@@ -420,10 +420,10 @@ class Checks(SafetyChecks):
     def _once(self, index, command):
         if self._asked.get(command) != 1:
             return  # proposed more than once: the copies look the same
-        place = self._places.setdefault(command, index)
-        if place != index:
+        first_index = self._committed_at.setdefault(command, index)
+        if first_index != index:
             what = "the command %s is applied at index %d and again at %d"
-            self.broken("exactly once", what, command.hex(), place, index)
+            self.broken("exactly once", what, command.hex(), first_index, index)
         if command in self._rejected:
             self._was_rejected(self._rejected[command], index)
 
@@ -471,8 +471,8 @@ class Checks(SafetyChecks):
                     self._was_rejected(asked, asked.index)
                 return
             self._rejected[asked.command] = asked
-            if asked.command in self._places:
-                self._was_rejected(asked, self._places[asked.command])
+            if asked.command in self._committed_at:
+                self._was_rejected(asked, self._committed_at[asked.command])
 
     def broken(self, name, what, *facts):
         raise self.world.violation(name, what % facts)

@@ -24,7 +24,7 @@ def history_of(world):
 
 def check_linearizability(world):
     """Check that there is an order of all changes and reads that explains every answer. Raises
-    Violation if there is none. Returns the number of places for which there were too many possible
+    Violation if there is none. Returns the number of keys for which there were too many possible
     orders to decide it."""
     verdict = check(history_of(world), _STATES)
     if verdict.violations:
@@ -32,14 +32,14 @@ def check_linearizability(world):
     return len(verdict.undecided)
 
 
-def _change(proposal, kind, place, arguments):
+def _change(proposal, kind, key, arguments):
     code = proposal.code
     if code is None or code != COMMITTED and code < REJECTED:
         code = INDETERMINATE
     return Operation(
         client="b%d" % proposal.node,
         kind=kind,
-        place=place,
+        key=key,
         arguments=arguments,
         called_us=proposal.at_us,
         returned_us=None if code == INDETERMINATE else proposal.answered_us,

@@ -119,12 +119,12 @@ def _number(data):
 
 def _settle(weak, at, data):
     """Update the weak bits after a complete operation."""
-    for place in list(weak):
+    for address in list(weak):
         if data is None:
-            if at <= place < at + SECTOR:
-                del weak[place]
-        elif at <= place < at + len(data):
-            weak[place] &= data[place - at]
+            if at <= address < at + SECTOR:
+                del weak[address]
+        elif at <= address < at + len(data):
+            weak[address] &= data[address - at]
 
 
 def do_partly(image, operation, rng, weak):

@@ -22,7 +22,7 @@ class MemoryStore(Store):
     def next_part(self):
         return None
 
-    def place(self, at):
+    def location(self, at):
         return "byte %d of the journal" % at
 
     def is_torn(self, at, is_short):

@@ -85,7 +85,7 @@ class Scenario:
         if output:
             raise ScenarioError(
                 "%s: the last command prints something: add a line '%s'"
-                % (self._place(number), _DIVIDER)
+                % (self._location(number), _DIVIDER)
             )
         return "\n".join(made) + "\n"
 
@@ -126,11 +126,11 @@ class Scenario:
         try:
             return run_line(runner, line)
         except CommandError as error:
-            raise ScenarioError("%s: %s" % (self._place(number), error))
+            raise ScenarioError("%s: %s" % (self._location(number), error))
         except Violation as error:
-            raise ScenarioError("%s: broken: %s" % (self._place(number), error)) from error
+            raise ScenarioError("%s: broken: %s" % (self._location(number), error)) from error
 
-    def _place(self, number):
+    def _location(self, number):
         path = self.path.resolve()
         shown = path.relative_to(ROOT) if path.is_relative_to(ROOT) else path
         return "%s:%d" % (shown, number)

@@ -149,8 +149,8 @@ class ScenarioOutput(ABC):
 
     @form("database")
     def database(self):
-        """Print the database of each node that has power: the values from place 0 on; `7=1` is
-        place 7."""
+        """Print the database of each node that has power: the values from key 0 on; `7=1` is
+        key 7."""
         databases = self.world.databases()
         return _together((me, _listed(values)) for me, values in databases.items())
 
@@ -188,8 +188,8 @@ class ScenarioOutput(ABC):
 
 def _listed(values):
     return " ".join(
-        str(value) if place == at else "%s=%s" % (place, value)
-        for at, (place, value) in enumerate(values.items())
+        str(value) if key == at else "%s=%s" % (key, value)
+        for at, (key, value) in enumerate(values.items())
     )
 
 

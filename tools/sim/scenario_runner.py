@@ -268,7 +268,7 @@ class ScenarioRunner(ScenarioOutput):
         changes the database. `set 2 1..9` makes nine changes, one after another, and so does
         `set 1..9 2`."""
         if len(words) < 2 or words[0] not in _CHANGES:
-            raise CommandError("write 'propose A set PLACE VALUE', or add, or cas")
+            raise CommandError("write 'propose A set KEY VALUE', or add, or cas")
         spans = [[int(end) for end in word.split("..")] for word in words[1:]]
         count = max(span[-1] - span[0] for span in spans) + 1
         commands = [

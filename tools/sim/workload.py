@@ -14,30 +14,30 @@ from raftnow.raft.database import (
 
 
 class Workload:
-    """Random commands for the Database `machine`. If that is small, they use few places."""
+    """Random commands for the Database `machine`. If that is small, they use few keys."""
 
     def __init__(self, machine):
-        self._places = [*range(6), 0xFFFF, "lamp", "größe", "x" * NAME_MAX]
-        self._places += ["name %d" % n for n in range(machine.bytes_max // 100)]
+        self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * NAME_MAX]
+        self._keys += ["name %d" % n for n in range(machine.bytes_max // 100)]
 
     def command(self, random, value):
         """The next command; `value` was never used before."""
-        place = random.choice(self._places)
+        key = random.choice(self._keys)
         made = random.choice((value, value, value, "text %d" % value))
         kind = random.random()
         if kind < 0.5:
-            return set_command(place, made)
+            return set_command(key, made)
         if kind < 0.7:
-            return add_command(place, value)
+            return add_command(key, value)
         if kind < 0.75:
-            return delete_command(place)
+            return delete_command(key)
         if kind < 0.93:
             expected = random.choice((None, random.randrange(value + 1)))
-            return cas_command(place, expected, made)
+            return cas_command(key, expected, made)
         if kind < 0.95:
-            return add_command(place, 0x7FFFFFFF - value)  # a second one overflows
+            return add_command(key, 0x7FFFFFFF - value)  # a second one overflows
         if kind < 0.99:
-            return set_command(place, ("%d " % value * TEXT_MAX)[:TEXT_MAX])  # fills the database
+            return set_command(key, ("%d " % value * TEXT_MAX)[:TEXT_MAX])  # fills the database
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
     def sure_command(self, value):

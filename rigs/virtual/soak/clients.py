@@ -12,7 +12,7 @@ from raftnow.host_ui.model.linearizable import History, Operation
 from raftnow.raft.database import Database
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 
-PLACES = [*range(6), *"abcdef"]
+KEYS = [*range(6), *"abcdef"]
 THINK_S = 0.15  # average pause between an answer and the next request
 TRIES = 5  # a change with an indeterminate result is tried at most so often
 PATIENCE = 0.8  # the probability that a client tries it again
@@ -31,7 +31,7 @@ class Notes:
 
     def __init__(self):
         self.history = History()
-        self.seen = Database().values  # place -> the last value that any client has seen
+        self.seen = Database().values  # key -> the last value that any client has seen
         self._value = 0
         self._boots = {}  # (node, incarnation, epoch) -> its number in the history
 
@@ -41,15 +41,15 @@ class Notes:
         return self._value
 
     def changed(self, client, called_us, change, command):
-        """Record the result of `command`: `client` has asked for `change`, (kind, place,
+        """Record the result of `command`: `client` has asked for `change`, (kind, key,
         arguments), at `called_us`."""
-        kind, place, arguments = change
+        kind, key, arguments = change
         code = COMMITTED if command.state == DONE else INDETERMINATE
         if command.state == REFUSED:
             code = max(command.code, REJECTED)
         if code == COMMITTED and kind != "add":
-            self.seen[place] = arguments[-1]
-        told = {"place": place, "arguments": arguments, "code": code}
+            self.seen[key] = arguments[-1]
+        told = {"key": key, "arguments": arguments, "code": code}
         self._note(client, kind, called_us, None if code == INDETERMINATE else now_us(), **told)
 
     def read(self, client, called_us, reading):
@@ -84,7 +84,7 @@ class SoakClient:
         self._notes = notes
         self._asked = None  # the Command or Reading that waits for an answer
         self._called_us = 0
-        self._change = None  # (kind, place, arguments)
+        self._change = None  # (kind, key, arguments)
         self._tries = 0
         self._next_s = time.monotonic() + random.uniform(0, THINK_S)
 
@@ -131,16 +131,16 @@ class SoakClient:
             self._change = None
             self._asked = client.read(self._node(), clock_ms(), level)
             return
-        # Additions make it hard to check a place, so half of the places have none.
-        place = random.choice(PLACES[:6] if kind == "add" else PLACES)
+        # Additions make it hard to check a key, so half of the keys have none.
+        key = random.choice(KEYS[:6] if kind == "add" else KEYS)
         if kind == "set":
             arguments = (self._notes.new_value(),)
         elif kind == "add":
             arguments = (random.randint(1, _DELTA_MAX),)
         else:
-            arguments = (self._notes.seen.get(place), self._notes.new_value())
-        self._change = kind, place, arguments
-        self._asked = client.ask(kind, self._node(), place, arguments, clock_ms())
+            arguments = (self._notes.seen.get(key), self._notes.new_value())
+        self._change = kind, key, arguments
+        self._asked = client.ask(kind, self._node(), key, arguments, clock_ms())
 
     def _insists(self):
         """Send the same change to another node, with the same number. False if it is finished."""
