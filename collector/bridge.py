@@ -130,14 +130,14 @@ class Collector:
         nonce = datagram[at + protocol.NAME_SIZE : protocol.NUMBER_AT]
         number = unpack_from("<I", datagram, protocol.NUMBER_AT)[0]
         end = len(datagram) - TAG_SIZE
-        asker = _Subscriber(name, address)
-        known = self._nonce_for(asker, now_ms), self._nonce_for(asker, now_ms - _NONCE_MS)
+        requester = _Subscriber(name, address)
+        known = self._nonce_for(requester, now_ms), self._nonce_for(requester, now_ms - _NONCE_MS)
         if nonce not in known:
-            self._prove(asker, now_ms)
+            self._prove(requester, now_ms)
         elif not self._authenticator.has_signed(datagram, end):
             self._tell(protocol.rejected(protocol.WRONG_SECRET), address)
         else:
-            subscriber = self._find(name) or asker
+            subscriber = self._find(name) or requester
             if number > subscriber.number:  # if not, it is a recording
                 subscriber.number = number
                 subscriber.address = address

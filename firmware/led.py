@@ -19,9 +19,13 @@ PATTERNS = (
 )
 
 
-def pattern_of(raft, takes_part):
-    """The pattern for a `raft.core.Raft`; `takes_part`: False if it may not vote or follow yet."""
-    if not takes_part or raft.configuration.find(raft.me)[1] not in (codes.VOTER, codes.LEARNER):
+def pattern_of(raft, is_participating):
+    """The pattern for a `raft.core.Raft`; `is_participating`: False if it may not vote or follow
+    yet."""
+    if not is_participating or raft.configuration.find(raft.id)[1] not in (
+        codes.VOTER,
+        codes.LEARNER,
+    ):
         return _ALONE
     if raft.role == codes.LEADER:
         return _LEADS
@@ -50,7 +54,7 @@ class Led:
         if step == self._step:
             return
         self._step = step
-        on = is_on(pattern_of(raft, joining.takes_part()), now_ms)
+        on = is_on(pattern_of(raft, joining.is_participating()), now_ms)
         if on != self._on:
             self._on = on
             self._switch(on)

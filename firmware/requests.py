@@ -58,13 +58,13 @@ class Requests:
     def on_admin_request(self, message):
         """Handle an ADMIN_REQUEST or a FAULT. ACCEPTED means that the change has begun. If that
         answer gets lost, the client asks again: the change does not begin twice."""
-        asker = (message.src, message.incarnation, message.epoch, message.request)
-        code = codes.ACCEPTED if asker == self._accepted else self._handle(message)
+        requester = (message.src, message.incarnation, message.epoch, message.request)
+        code = codes.ACCEPTED if requester == self._accepted else self._handle(message)
         if message.src < codes.FIRST_CLIENT_ID:
             return  # nodes expect no answer, and repeat the admin request if necessary
         if code == codes.ACCEPTED:
-            self._accepted = asker
-        self._replica.proposals.send_result(asker, code, 0, 0)
+            self._accepted = requester
+        self._replica.proposals.send_result(requester, code, 0, 0)
 
     def _handle(self, message):
         """Only the leader can change the cluster."""
@@ -117,15 +117,15 @@ class Requests:
         if message.level == codes.STALE:
             self._send_status(dst, request, part, offset, now_ms)
             return
-        asker = (dst, message.incarnation, message.epoch, request)
+        requester = (dst, message.incarnation, message.epoch, request)
 
         def done(code):
             if code == codes.COMMITTED:
                 self._send_status(dst, request, part, offset, replica.raft.now_ms)
             else:
-                replica.proposals.send_result(asker, code, 0, 0)
+                replica.proposals.send_result(requester, code, 0, 0)
 
-        replica.reads.begin(done, message.level, asker)
+        replica.reads.begin(done, message.level, requester)
 
     def _send_status(self, dst, request, part, offset, now_ms):
         if part == admin.MEMBERS:

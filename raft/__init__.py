@@ -6,13 +6,13 @@ virtual boards, in the simulator and in the tests. `raft.core` says what a drive
 
 >>> from random import Random
 >>> from raftnow.raft import auth, core, database, membership, message, settings, wire
->>> voters = membership.Configuration([(me, 1, message.VOTER, 0) for me in (1, 2, 3)])
+>>> voters = membership.Configuration([(node_id, 1, message.VOTER, 0) for node_id in (1, 2, 3)])
 >>> nodes = {}
->>> for me in (1, 2, 3):
-...     store, rng = database.Database(), Random(me)
-...     node = core.Raft(me, 1, voters, store, settings.Settings(), rng.randrange)
+>>> for node_id in (1, 2, 3):
+...     store, rng = database.Database(), Random(node_id)
+...     node = core.Raft(node_id, 1, voters, store, settings.Settings(), rng.randrange)
 ...     node.start(now_ms=0)
-...     nodes[node] = wire.Codec(1, auth.SecretRing(b"the cluster's secret"), me, 1)
+...     nodes[node] = wire.Codec(1, auth.SecretRing(b"the cluster's secret"), node_id, 1)
 >>> def broadcast(sender, outgoing):
 ...     frame, incoming = bytearray(wire.FRAME_MAX), message.Message()
 ...     length = nodes[sender].encode(outgoing, frame)

@@ -55,10 +55,10 @@ class AckSchedule:
         """The leader has other followers, or a new configuration."""
         self.all_mask = 0
         self.members = []
-        for slot, who in enumerate(raft.configuration.identities):
-            if who in raft.followers:
+        for slot, peer in enumerate(raft.configuration.identities):
+            if peer in raft.followers:
                 self.all_mask |= 1 << slot
-                self.members.append((slot, raft.followers[who]))
+                self.members.append((slot, raft.followers[peer]))
 
 
 def request_confirmation(raft: "Raft") -> None:
@@ -78,16 +78,16 @@ def is_confirmed(raft: "Raft", seq: int) -> bool:
 def majority_is_in_sync(raft: "Raft") -> bool:
     """True if a majority of the voters lacks nothing that was broadcast."""
     behind = 0
-    for who in raft.configuration.voters:
-        behind += who != raft.identity and raft.followers[who].is_behind()
+    for peer in raft.configuration.voters:
+        behind += peer != raft.identity and raft.followers[peer].is_behind()
     return len(raft.configuration.voters) - behind >= raft.configuration.majority
 
 
 def majority_has(raft: "Raft", what: str, above: int) -> bool:
     """True if a majority of the voters, leader included, have `what` (of their Progress) above."""
     found = 0
-    for who in raft.configuration.voters:
-        if who == raft.identity or getattr(raft.followers[who], what) > above:
+    for peer in raft.configuration.voters:
+        if peer == raft.identity or getattr(raft.followers[peer], what) > above:
             found += 1
     return found >= raft.configuration.majority
 
@@ -262,7 +262,7 @@ def _is_requested(raft: "Raft", message: "Message") -> bool:
     if slot is None:
         # We are not in the configuration that we know: answer now and then, so that the leader
         # notices.
-        return message.count % 8 == raft.me % 8
+        return message.count % 8 == raft.id % 8
     return message.ack_mask >> slot & 1 > 0
 
 
@@ -338,10 +338,10 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     voters = raft.configuration.voters
     position = 0
     for slot in range(request.count, request.count + len(voters)):
-        who = voters[slot % len(voters)]
-        if who == raft.identity:
+        peer = voters[slot % len(voters)]
+        if peer == raft.identity:
             break
-        position += who != request.sender and who != (ack_state.leader or ack_state.last_leader)
+        position += peer != request.sender and peer != (ack_state.leader or ack_state.last_leader)
     ack_state.cancel_reply()
     ack_state.vote = (request.src, request.incarnation, flags)
     ack_state.wait_ms = position * raft.settings.slot_ms
@@ -350,7 +350,7 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
 def _leader_knows(raft: "Raft", index: int) -> bool:
     """True if the leader knows that `index` is committed, or can tell by the others' acks."""
     ack_state = raft.ack_state
-    count = sum([ack_state.acks.get(who, 0) >= index for who in raft.configuration.voters])
+    count = sum([ack_state.acks.get(peer, 0) >= index for peer in raft.configuration.voters])
     return ack_state.leader_commit >= index or count >= raft.configuration.majority
 
 
@@ -384,4 +384,4 @@ def advance_commit(raft: "Raft") -> None:
         return
     if raft.configuration_index > limit:
         return
-    raft.commit_if_majority(lambda who: ack_state.acks.get(who, 0), limit)
+    raft.commit_if_majority(lambda peer: ack_state.acks.get(peer, 0), limit)

@@ -37,7 +37,7 @@ def send_catch_up(raft: "Raft", dst: int, last_index: int, last_term: int) -> No
 def on_catch_up(raft: "Raft", message: "Message") -> None:
     """Take over what a more up-to-date log holds beyond ours."""
     log = raft.log
-    if message.dst != raft.me or message.term != raft.term or raft.leader != NOBODY:
+    if message.dst != raft.id or message.term != raft.term or raft.leader != NOBODY:
         return
     if raft.role == CANDIDATE:
         # The entries may change the voters, and our votes were granted to the log without them.

@@ -33,18 +33,18 @@ class Report:
         self.due_ms = 0  # leader: when to send the next one
 
 
-def silence_ms(raft: "Raft", who: int) -> int:
-    """Leader: for how long follower `who` (identity) has answered neither us nor, if it has never
+def silence_ms(raft: "Raft", peer: int) -> int:
+    """Leader: for how long follower `peer` (identity) has answered neither us nor, if it has never
     answered us, the leaders before us."""
-    follower = raft.followers[who]
+    follower = raft.followers[peer]
     inherited_ms = 0 if follower.acked_seq else follower.inherited_silence_ms
     return raft.now_ms - follower.last_contact_ms + inherited_ms
 
 
-def is_silent_for(raft: "Raft", who: int, duration_ms: int) -> bool:
-    """Leader: True if follower `who` (identity) has been silent for `duration_ms`, and has had the
+def is_silent_for(raft: "Raft", peer: int, duration_ms: int) -> bool:
+    """Leader: True if follower `peer` (identity) has been silent for `duration_ms`, and has had the
     time to answer us: perhaps only the previous leader could not reach it."""
-    return not raft.is_recently_active(who) and silence_ms(raft, who) >= duration_ms
+    return not raft.is_recently_active(peer) and silence_ms(raft, peer) >= duration_ms
 
 
 def report_if_due(raft: "Raft") -> None:
@@ -55,19 +55,19 @@ def report_if_due(raft: "Raft") -> None:
     report.at_ms = raft.now_ms
     report.due_ms = raft.now_ms + raft.settings.quorum_ms
     report.data = b""
-    for who in raft.followers:
-        silent_ms = silence_ms(raft, who)
-        caught_up_ms = raft.followers[who].caught_up_ms
+    for peer in raft.followers:
+        silent_ms = silence_ms(raft, peer)
+        caught_up_ms = raft.followers[peer].caught_up_ms
         if silent_ms > raft.settings.absent_ms:
-            report.data += _record(who, _SILENT, silent_ms)
-        elif caught_up_ms is not None and who in raft.configuration.learners:
-            report.data += _record(who, _CAUGHT_UP, raft.now_ms - caught_up_ms)
+            report.data += _record(peer, _SILENT, silent_ms)
+        elif caught_up_ms is not None and peer in raft.configuration.learners:
+            report.data += _record(peer, _CAUGHT_UP, raft.now_ms - caught_up_ms)
     if report.data:
         raft.outbox.add(MEMBER_TIMERS, EVERYONE, raft.term).data = report.data
 
 
-def _record(who: int, kind: int, elapsed_ms: int) -> bytes:
-    return pack("<IBI", who, kind, min(elapsed_ms, COUNTER_LIMIT - 1))
+def _record(peer: int, kind: int, elapsed_ms: int) -> bytes:
+    return pack("<IBI", peer, kind, min(elapsed_ms, COUNTER_LIMIT - 1))
 
 
 def on_report(raft: "Raft", message: "Message") -> None:
@@ -84,10 +84,10 @@ def inherit(raft: "State") -> None:
     if raft.leader_contact_ms - report.at_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms:
         return  # heartbeats went on without reports, so all timers had stopped
     for at in range(0, len(report.data) - _RECORD_SIZE + 1, _RECORD_SIZE):
-        who, kind, elapsed_ms = unpack_from("<IBI", report.data, at)
-        if who not in raft.followers:
+        peer, kind, elapsed_ms = unpack_from("<IBI", report.data, at)
+        if peer not in raft.followers:
             continue
         if kind == _SILENT:
-            raft.followers[who].inherit_silence(elapsed_ms)
+            raft.followers[peer].inherit_silence(elapsed_ms)
         else:
-            raft.followers[who].inherit_caught_up(raft.now_ms - elapsed_ms)
+            raft.followers[peer].inherit_caught_up(raft.now_ms - elapsed_ms)

@@ -70,13 +70,13 @@ class Configuration:
     def _with_role(self, role: int) -> tuple[int, ...]:
         return tuple([identity(m[_ID], m[_INCARNATION]) for m in self.members if m[_ROLE] == role])
 
-    def contains(self, who: int) -> bool:
-        """True if identity `who` is a voter or a learner."""
-        return who in self.voters or who in self.learners
+    def contains(self, peer: int) -> bool:
+        """True if identity `peer` is a voter or a learner."""
+        return peer in self.voters or peer in self.learners
 
-    def slot(self, who: int) -> int | None:
-        """The slot of identity `who` in `members`; None if it is neither voter nor learner."""
-        return self.identities.index(who) if self.contains(who) else None
+    def slot(self, peer: int) -> int | None:
+        """The slot of identity `peer` in `members`; None if it is neither voter nor learner."""
+        return self.identities.index(peer) if self.contains(peer) else None
 
     def find(self, member: int) -> tuple[int, int, int]:
         """(incarnation, role, chip) that id `member` had last; (0, REMOVED, 0) if it was never
@@ -208,9 +208,9 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     return raft.append_as_leader(CONFIGURATION, new.encode())
 
 
-def _has_acked_recently(raft: "Raft", who: int) -> bool:
-    """True if `who` has recently answered this leader in its term."""
-    return raft.is_recently_active(who) and raft.followers[who].acked_seq > 0
+def _has_acked_recently(raft: "Raft", peer: int) -> bool:
+    """True if `peer` has recently answered this leader in its term."""
+    return raft.is_recently_active(peer) and raft.followers[peer].acked_seq > 0
 
 
 def change_role(raft: "Raft", member: int, role: int) -> int:
@@ -238,29 +238,31 @@ def adjust_voters(raft: "Raft") -> None:
     if not configuration.learners or not may_change(raft):
         return
     ready = []
-    for who in configuration.learners:
-        if _is_ready(raft, who):
-            ready.append(who)
+    for peer in configuration.learners:
+        if _is_ready(raft, peer):
+            ready.append(peer)
     if not ready:
         return
-    for who in configuration.voters:
-        if who != raft.identity and member_timers.is_silent_for(raft, who, raft.settings.remove_ms):
-            _try(raft, who, REMOVED)
+    for peer in configuration.voters:
+        if peer != raft.identity and member_timers.is_silent_for(
+            raft, peer, raft.settings.remove_ms
+        ):
+            _try(raft, peer, REMOVED)
             return
     voters = len(configuration.voters)
     if voters % 2 == 0 or voters < raft.settings.planned_voters and len(ready) > 1:
         _try(raft, ready[0], VOTER)
 
 
-def _is_ready(raft: "Raft", who: int) -> bool:
-    since_ms = raft.followers[who].caught_up_ms
-    if since_ms is None or not _has_acked_recently(raft, who):
+def _is_ready(raft: "Raft", peer: int) -> bool:
+    since_ms = raft.followers[peer].caught_up_ms
+    if since_ms is None or not _has_acked_recently(raft, peer):
         return False
     return raft.now_ms - since_ms >= raft.settings.promote_ms
 
 
-def _try(raft: "Raft", who: int, role: int) -> None:
+def _try(raft: "Raft", peer: int, role: int) -> None:
     try:
-        change_role(raft, who & 0xFF, role)
+        change_role(raft, peer & 0xFF, role)
     except ValueError:
         pass  # too few voters are heard now; the next heartbeat tries again

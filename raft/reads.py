@@ -28,13 +28,14 @@ RESEND_MS = const(100)
 class _Read:
     def __init__(
         self,
-        asker: "Requester | None",
+        requester: "Requester | None",
         level: int,
         done: "Callable[[int], object] | None",
         deadline_ms: int,
         key: object = None,
     ) -> None:
-        self.asker = asker  # (src, incarnation, epoch, request) of a node, None: this one asks
+        # (src, incarnation, epoch, request) of a node, None: this one asks.
+        self.requester = requester
         self.level = level
         self.done = done
         self.deadline_ms = deadline_ms
@@ -82,18 +83,22 @@ class Reads:
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
             return
-        asker = (message.src, message.incarnation, message.epoch, message.request)
-        if len(self._reads) >= CAPACITY or any(read.asker == asker for read in self._reads):
+        requester = (message.src, message.incarnation, message.epoch, message.request)
+        if len(self._reads) >= CAPACITY or any(read.requester == requester for read in self._reads):
             return
         deadline_ms = raft.now_ms + raft.settings.election_max_ms
-        self._reads.append(_Read(asker, message.level, None, deadline_ms))
+        self._reads.append(_Read(requester, message.level, None, deadline_ms))
         self.tick()
 
     def on_read_index(self, message: "Message") -> None:
         """The leader's answer."""
         for read in self._reads:
             is_asked = read.request == message.request and read.leader == message.src
-            if is_asked and message.dst_epoch == self.raft.epoch and self.raft.is_me(message):
+            if (
+                is_asked
+                and message.dst_epoch == self.raft.epoch
+                and self.raft.is_addressee(message)
+            ):
                 read.index = message.index
                 read.term = message.term
         self.tick()
@@ -115,13 +120,13 @@ class Reads:
         if read.index is None:
             if raft.role == codes.LEADER:
                 self._confirm(read)
-            elif read.asker is not None:
+            elif read.requester is not None:
                 return True  # we lead no more: the follower asks the next leader
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)
         if read.index is not None:
-            if read.asker is not None:
-                self._answer(read.asker, read.index)
+            if read.requester is not None:
+                self._answer(read.requester, read.index)
                 return True
             if raft.applied_index >= read.index:
                 assert read.done is not None  # only the reads of other nodes have none
@@ -170,8 +175,8 @@ class Reads:
         message.request = read.request
         message.level = read.level
 
-    def _answer(self, asker: "Requester", index: int) -> None:
-        dst, incarnation, epoch, request = asker
+    def _answer(self, requester: "Requester", index: int) -> None:
+        dst, incarnation, epoch, request = requester
         message = self.raft.outbox.add(codes.READ_INDEX, dst, self.raft.term)
         message.dst_incarnation = incarnation
         message.dst_epoch = epoch

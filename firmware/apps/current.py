@@ -200,15 +200,15 @@ class AppManager:
         elif operation == admin.ADMIN_PATCH and number != shared[PATCH]:
             raft.share(with_field(shared, PATCH, number))
 
-    def note_failure(self, who, number):
-        """Leader: app `number` does not work on the node with identity `who`."""
+    def note_failure(self, peer, number):
+        """Leader: app `number` does not work on the node with identity `peer`."""
         raft = self._replica.raft
         shared = raft.sessions.shared
         app, before = shared[APP], shared[PREVIOUS_APP]
         if not number == app == self.runs or number == before:
             return
         nodes = raft.configuration.voters + raft.configuration.learners
-        self._fails_on = [one for one in nodes if one == who or one in self._fails_on]
+        self._fails_on = [one for one in nodes if one == peer or one in self._fails_on]
         if 2 * len(self._fails_on) > len(nodes):
             try:
                 # Both numbers are the same from now on, so this app is not given up in turn.

@@ -155,7 +155,7 @@ class Deployment:
         if self._tries % _TRIES == 0:
             self._peer_position += 1
         configuration = raft.configuration
-        others = [who for who in configuration.identities if configuration.contains(who)]
+        others = [peer for peer in configuration.identities if configuration.contains(peer)]
         if raft.identity in others:
             others.remove(raft.identity)
         if others and now_ms >= raft.throttled_until_ms:

@@ -204,7 +204,7 @@ class BrokerConnection:
                 return  # the others have their turn at the next look
             one = self._health.setdefault(node, [0, 0, None])
             frames = self._neighbours.count(node)
-            one[1] = 0 if frames != one[0] or node == raft.me else one[1] + 1
+            one[1] = 0 if frames != one[0] or node == raft.id else one[1] + 1
             one[0] = frames
             is_new = one[2] is None
             health = {"reachable": one[1] < _SILENT}
@@ -229,7 +229,7 @@ class BrokerConnection:
     def _members(self) -> set:
         """The ids of all voters and learners."""
         configuration = self._replica.raft.configuration
-        return {who & 0xFF for who in configuration.voters + configuration.learners}
+        return {peer & 0xFF for peer in configuration.voters + configuration.learners}
 
     def _forget_node(self, node: int) -> None:
         self._client.publish("%snode/%d" % (self._base, node), "")

@@ -199,17 +199,17 @@ class Gateway:
             self._tries = 0
             self._last = TRIES
         members = raft.configuration.voters + raft.configuration.learners
-        able = sorted([who & 0xFF for who in members if raft.is_recently_active(who)])
-        if server in able or server == raft.me:
+        able = sorted([peer & 0xFF for peer in members if raft.is_recently_active(peer)])
+        if server in able or server == raft.id:
             self._there_ms = now_ms
         if server and self._does_well(now_ms):
             return
         if not able and raft.configuration.majority == 1:
-            able = [raft.me]  # there are no others who would miss their leader
+            able = [raft.id]  # there are no others who would miss their leader
         pause_ms = ((1 << min(self._tries, _PAUSES)) - 1) * 1000
         if not able or now_ms - self._named_ms < pause_ms:
             return
-        chosen = ([who for who in able if who > server] + able)[0]
+        chosen = ([peer for peer in able if peer > server] + able)[0]
         if chosen != server:
             number = ((self._appointment() >> 8) + 1) % _APPOINTMENTS
             shared = with_field(raft.sessions.shared, GATEWAY, chosen | number << 8)
@@ -232,9 +232,9 @@ class Gateway:
             return now_ms - self._named_ms < _BROKER_MS
         return self._said & 0xFF == ACTIVE
 
-    def on_report(self, who, word):
-        """Leader: node `who` (id) reports `word`."""
-        if who == self._named:
+    def on_report(self, peer, word):
+        """Leader: node `peer` (id) reports `word`."""
+        if peer == self._named:
             self._said = self._last = word
             self._told_ms = self._replica.now_ms()
             if word & 0xFF == ACTIVE:
@@ -252,7 +252,7 @@ class Gateway:
         """True if this node is to serve, as far as it knows."""
         raft = self._replica.raft
         is_led = self._replica.now_ms() - self._led_ms < _CUT_OFF_MS
-        return is_led and self._appointment() & 0xFF == raft.me
+        return is_led and self._appointment() & 0xFF == raft.id
 
     def _tell(self, raft, now_ms):
         word = self._word
@@ -261,7 +261,7 @@ class Gateway:
             word = ACTIVE | min(active_s, _ACTIVE_MAX_S) << 8
         self._tell_ms = now_ms + _TELL_MS
         if raft.role == codes.LEADER:
-            self.on_report(raft.me, word)
+            self.on_report(raft.id, word)
         elif raft.leader != codes.NOBODY:
             message = self._replica.for_update().outbox.add(
                 codes.ADMIN_REQUEST, raft.leader, raft.term
@@ -371,7 +371,7 @@ class Gateway:
             return False
         self._neighbours.listen()
         count = self._neighbours.count
-        before = {who & 0xFF: count(who & 0xFF) for who in configuration.voters}
+        before = {peer & 0xFF: count(peer & 0xFF) for peer in configuration.voters}
 
         def others_suffice():
             return sum([count(node) != before[node] for node in before]) >= configuration.majority

@@ -39,14 +39,14 @@ class Joining:
         self.state = state
         self.chip = chip
         self._adopt = adopt
-        self._first = {}  # {id: NEW or READY} of the other first nodes
-        self._gathered_at_ms = 0
+        self._initial_states = {}  # {id: NEW or READY} of the other first nodes
+        self._bootstrap_until_ms = 0
         self._tries = 0
-        self._hello_at_ms = self._said_ms = 0
+        self._hello_at_ms = self._hello_sent_ms = 0
         self._ask_at_ms = 0
         self._admitted = {}  # leader: {id: (incarnation given, epoch of that node, our term)}
 
-    def takes_part(self):
+    def is_participating(self):
         """True if the core may vote, ack and follow."""
         state = self.state
         return state == codes.JOINED or state == codes.READY  # `in` would make a tuple each time
@@ -57,17 +57,17 @@ class Joining:
         if self.state == codes.LOST:
             self._hello_at_ms += _LAST_MS  # only a leader can let it in
         elif self.state == codes.JOINED:
-            self._peers.greet(now_ms)
+            self._peers.schedule_hello(now_ms)
             # Ask all voters, so that they are verified before an election.
-            for who in self.raft.configuration.voters:
-                if who != self.raft.identity:
-                    self._peers.ask(who & 0xFF, now_ms)
-        self.raft.chips[self.raft.me] = self.chip
-        self._look_around(now_ms)
+            for peer in self.raft.configuration.voters:
+                if peer != self.raft.identity:
+                    self._peers.ask(peer & 0xFF, now_ms)
+        self.raft.chips[self.raft.id] = self.chip
+        self._check_bootstrap(now_ms)
 
     # What is heard.
 
-    def cares(self, message):
+    def must_verify(self, message):
         """True if this node has to verify the sender of `message`."""
         if self.state == codes.LOST:
             return message.type == codes.APPEND
@@ -76,7 +76,7 @@ class Joining:
 
     def on_leader(self):
         """A leader was heard, which can let us in: say HELLO soon."""
-        self._hello_at_ms = min(self._hello_at_ms, self._said_ms + _FIRST_MS)
+        self._hello_at_ms = min(self._hello_at_ms, self._hello_sent_ms + _FIRST_MS)
 
     def on_hello(self, message, now_ms):
         """Another node tells its state."""
@@ -86,7 +86,7 @@ class Joining:
             if self.raft.role == codes.LEADER:
                 self._admit(message)
         elif self.state != codes.LOST:
-            self._gather(message, now_ms)
+            self._on_bootstrap_hello(message, now_ms)
 
     def on_welcome(self, message):
         """The leader gives us a new identity."""
@@ -96,7 +96,7 @@ class Joining:
             self.state = codes.JOINED
             self._adopt(message.dst_incarnation)
 
-    def on_namesake(self, message):
+    def on_duplicate_id(self, message):
         """A HELLO with our own id: a recording, or a second node with this id. Only a leader can
         decide which node keeps the id. Before there is one, neither may vote."""
         if message.chip != self.chip and self.state == codes.NEW:
@@ -105,21 +105,21 @@ class Joining:
     def tick(self, now_ms):
         """Do what is due."""
         raft = self.raft
-        if raft.stranger != codes.NOBODY and now_ms >= self._ask_at_ms:
+        if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
             # A node that is not a member has answered us: ask for its state.
             self._ask_at_ms = now_ms + _ASK_MS
-            self._peers.ask(raft.stranger, now_ms)
-            raft.note_stranger(codes.NOBODY)
+            self._peers.ask(raft.unknown_peer, now_ms)
+            raft.note_unknown_peer(codes.NOBODY)
         if self.state == codes.READY:
-            self._look_around(now_ms)
+            self._check_bootstrap(now_ms)
         if self.state != codes.JOINED and now_ms >= self._hello_at_ms:
             wait_ms = _LAST_MS
             if self.state != codes.LOST:
                 wait_ms = min(_FIRST_MS << self._tries // 8, _LAST_MS)
             self._tries = min(self._tries + 1, _TRIES_MAX)
             self._hello_at_ms = now_ms + wait_ms + raft.random_below(_JITTER_MS)
-            self._said_ms = now_ms
-            self._peers.greet(now_ms)
+            self._hello_sent_ms = now_ms
+            self._peers.schedule_hello(now_ms)
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._send_hello(now_ms)
 
@@ -132,7 +132,7 @@ class Joining:
 
     # Joining.
 
-    def _gather(self, message, now_ms):
+    def _on_bootstrap_hello(self, message, now_ms):
         """This node is new: count the other new nodes."""
         if message.state == codes.JOINED:
             # The cluster exists already, perhaps with votes of ours that we have forgotten.
@@ -143,28 +143,28 @@ class Joining:
             return
         self.raft.chips[message.src] = message.chip
         if message.state != codes.LOST:
-            self._first[message.src] = message.state
-        self._look_around(now_ms)
+            self._initial_states[message.src] = message.state
+        self._check_bootstrap(now_ms)
 
-    def _look_around(self, now_ms):
+    def _check_bootstrap(self, now_ms):
         raft = self.raft
-        first = raft.configuration
-        if self.state == codes.NEW and len(self._first) + 1 >= first.majority:
+        initial = raft.configuration
+        if self.state == codes.NEW and len(self._initial_states) + 1 >= initial.majority:
             self.state = codes.READY
-            self._peers.greet(now_ms)
-            self._gathered_at_ms = now_ms + raft.settings.gather_ms
+            self._peers.schedule_hello(now_ms)
+            self._bootstrap_until_ms = now_ms + raft.settings.bootstrap_ms
             self._adopt(raft.identity >> 8)
             # It votes, but waits for the other nodes before it campaigns: a node that
             # comes after the first election counts as LOST.
-            raft.postpone_election(self._gathered_at_ms)
+            raft.postpone_election(self._bootstrap_until_ms)
         if self.state != codes.READY:
             return
-        if raft.term or raft.log.last_index or now_ms >= self._gathered_at_ms:
+        if raft.term or raft.log.last_index or now_ms >= self._bootstrap_until_ms:
             self.state = codes.JOINED
-        elif list(self._first.values()).count(codes.READY) + 1 == len(first.voters):
+        elif list(self._initial_states.values()).count(codes.READY) + 1 == len(initial.voters):
             self.state = codes.JOINED
             raft.postpone_election(now_ms)
-            self._peers.greet(now_ms)
+            self._peers.schedule_hello(now_ms)
 
     # The leader's side.
 
@@ -179,7 +179,7 @@ class Joining:
                 or message.state == codes.JOINED
                 and message.incarnation < incarnation
             ):
-                if member != raft.me:
+                if member != raft.id:
                     self._give_identity(message, incarnation, chip)
             elif (
                 message.state == codes.JOINED
@@ -203,10 +203,10 @@ class Joining:
         if present in raft.followers and message.chip != chip:
             # Another chip has this id, and keeps it while it is heard. A chip 0 is unknown: that
             # node was not there when the cluster began, so it gets less time.
-            patience_ms = (
+            timeout_ms = (
                 raft.settings.remove_ms if chip else _ABSENT * raft.settings.election_max_ms
             )
-            if not is_silent_for(raft, present, patience_ms):
+            if not is_silent_for(raft, present, timeout_ms):
                 return
         change(raft, member, incarnation + 1, codes.LEARNER, message.chip)
         self._admitted[member] = (incarnation + 1, message.epoch, raft.term)

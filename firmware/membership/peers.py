@@ -107,9 +107,9 @@ class Peers:
         self._echoes = {}  # (id, epoch) -> echo, at most _ECHOES_MAX; only `_add_echo` adds
         self._offered = 0  # echoes that have competed for our next HELLO
         self.due_ms = None  # when our next HELLO has to leave, None: nobody waits for it
-        self._greets = False  # our next HELLO leaves even without an echo
+        self._is_hello_forced = False  # our next HELLO leaves even without an echo
         self._is_exempt = False  # no recording can have caused it: the rate limit does not apply
-        self._said_seq = 0  # of our last HELLO
+        self._sent_seq = 0  # of our last HELLO
         self._next_ms = 0  # earliest time of our next HELLO
         self._refilled_ms = 0  # the rate limit allows a whole burst again from then on
         self._witnesses_until_ms = 0  # we have asked for witnesses, and take indirect echoes
@@ -121,7 +121,7 @@ class Peers:
             self._epoch = self._codec.epoch
             self._verified.clear()
             self._forgotten_seq = -1
-            self._said_seq = 0
+            self._sent_seq = 0
         peer = self._peer_of(message)
         if peer is not None and message.seq <= peer[_NEWEST_SEQ]:
             return "replay"
@@ -134,7 +134,7 @@ class Peers:
         is_fresh = peer is not None and self._accept(message, peer, clock_ms)
         if found is not None:
             seq, is_asked = found
-            if is_asked and not 0 < seq < self._said_seq:  # else our last HELLO is on its way
+            if is_asked and not 0 < seq < self._sent_seq:  # else our last HELLO is on its way
                 self._echo(message, now_ms, False, is_fresh)
         if is_fresh and message.type == codes.HELLO:
             self._repeat_questions(message, now_ms)
@@ -218,7 +218,7 @@ class Peers:
             self._refilled_ms -= _INTERVAL_MS  # a handshake that was needed is free
         self._echoes.pop((message.src, message.epoch), None)
         self._echoes.pop((message.src, 0), None)
-        if not self._echoes and not self._greets:
+        if not self._echoes and not self._is_hello_forced:
             self.due_ms = None
             self._is_exempt = False
 
@@ -245,9 +245,9 @@ class Peers:
         self._add_echo(member, 0, 0, True, False)
         self._schedule(now_ms, False)
 
-    def greet(self, now_ms):
+    def schedule_hello(self, now_ms):
         """Send a HELLO soon, even if there is nothing to echo."""
-        self._greets = True
+        self._is_hello_forced = True
         self._schedule(now_ms, True)
 
     def _echo(self, message, now_ms: int, asks: bool, is_exempt: bool) -> None:
@@ -305,8 +305,8 @@ class Peers:
             one = hello.data[0]
             if one >= codes.FIRST_CLIENT_ID or self._codec.src >= codes.FIRST_CLIENT_ID:
                 hello.dst = one  # other nodes need not listen to it
-        self._said_seq = self._codec.clock(now_ms)
-        self._greets = self._is_exempt = False
+        self._sent_seq = self._codec.clock(now_ms)
+        self._is_hello_forced = self._is_exempt = False
         self._offered = 0
         self.due_ms = None
         self._next_ms = now_ms + _PAUSE_MS

@@ -35,8 +35,8 @@ def become_only_member(raft, journal, chip):
     identity is used again.
     """
     old = raft.configuration
-    members = [(m[0], m[1], codes.REMOVED, m[3]) for m in old.members if m[0] != raft.me]
-    members.append((raft.me, raft.identity >> 8, codes.VOTER, chip))
+    members = [(m[0], m[1], codes.REMOVED, m[3]) for m in old.members if m[0] != raft.id]
+    members.append((raft.id, raft.identity >> 8, codes.VOTER, chip))
     new = Configuration(members)
     raft.log.append((raft.log.last_term, codes.CONFIGURATION, new.encode()))
     raft.find_configuration()

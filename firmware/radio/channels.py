@@ -69,7 +69,7 @@ class Channels:
         self._moved_ms = now_ms - _PAUSE_MS
         self._led_ms = now_ms  # when there was last a leader
         self._visits = 0  # visits left, this one included; 0: we are at home
-        self._scan_position = 3 * raft.me  # each node begins with another channel
+        self._scan_position = 3 * raft.id  # each node begins with another channel
         self._extended = 0  # `_scan_position` of the last visit that was extended
         self._due_ms = now_ms + _LOST_MS  # when the next visit begins, or this one ends
         self._collector_ms = None  # when a collector was last heard on our channel

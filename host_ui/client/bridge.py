@@ -44,8 +44,10 @@ def run(port, host, udp_port, on_progress, until=lambda: False):
         while not until():
             wrapped = b""
             with contextlib.suppress(OSError):  # nothing came, or a client on Windows has ended
-                datagram, (asker, asker_port) = udp.recvfrom(DATAGRAM_MAX)
-                wrapped = wrap(socket.inet_aton(asker) + asker_port.to_bytes(2, "big"), datagram)
+                datagram, (requester, requester_port) = udp.recvfrom(DATAGRAM_MAX)
+                wrapped = wrap(
+                    socket.inet_aton(requester) + requester_port.to_bytes(2, "big"), datagram
+                )
                 asked_s = asked_s or time.monotonic()
             try:
                 line.write(wrapped)

@@ -168,7 +168,7 @@ class Model:
     def _bring_up(self, leader, follower, *states):
         for core, (packed, self._durable) in zip((leader, follower), states, strict=True):
             unpack(core, packed, self._durable)
-        known = leader.followers[identity(follower.me, 1)]
+        known = leader.followers[identity(follower.id, 1)]
         # Assume the worst: the follower has answered everything, and the last retransmission was
         # lost.
         known.acked_seq = known.matched_seq = known.retransmit_seq = self._seq
@@ -183,7 +183,7 @@ class Model:
                     break
         else:
             what = "progress: leader %d does not bring node %d up to date in %d exchanges"
-            raise Broken(what % (leader.me, follower.me, _EXCHANGES))
+            raise Broken(what % (leader.id, follower.id, _EXCHANGES))
         self._duties(leader)  # empty the outbox: these frames do not belong to the next state
         self._seq = 1
 
@@ -192,7 +192,7 @@ class Model:
         self._sent = []
         self._duties(sender)
         for dst, frame in self._sent:
-            if dst == receiver.me:
+            if dst == receiver.id:
                 self._receive(receiver, frame)
 
     # Steps
@@ -200,7 +200,7 @@ class Model:
     def _receive(self, core, frame):
         message = self._message
         message.type, message.src, message.term, values, entries = frame
-        message.dst = EVERYONE if message.type in (APPEND, VOTE_REQUEST) else core.me
+        message.dst = EVERYONE if message.type in (APPEND, VOTE_REQUEST) else core.id
         message.acked_seq = self._seq
         message.incarnation = message.dst_incarnation = 1
         message.sender = identity(message.src, 1)
@@ -212,7 +212,7 @@ class Model:
         if message.type == VOTE_REQUEST:
             core.leader_contact_ms = -_LONG
         if not core.step(message, 0):
-            raise Broken("node %d rejects a frame of another node: %s" % (core.me, frame))
+            raise Broken("node %d rejects a frame of another node: %s" % (core.id, frame))
 
     def _act(self, core, kind, action, spent):
         if kind in ("deliver", "duplicate"):
@@ -250,16 +250,16 @@ class Model:
         def send(message):
             values = tuple(getattr(message, name) for name in _FIELDS[message.type])
             entries = tuple(message.entries) if message.type in _WITH_ENTRIES else ()
-            frame = (message.type, core.me, message.term, values, entries)
+            frame = (message.type, core.id, message.term, values, entries)
             overheard = message.type == ACK
             for dst in NODES:
-                if dst != core.me and (overheard or message.dst in (dst, EVERYONE)):
+                if dst != core.id and (overheard or message.dst in (dst, EVERYONE)):
                     self._sent.append((dst, frame))
 
         return send
 
     def _restarted(self, me, durable):
-        """Node `me` after a power cut, as `pack` returns it."""
+        """Node `id` after a power cut, as `pack` returns it."""
         core = self.cores[me]
         unpack(core, _BLANK, durable)
         return pack(core)
@@ -350,7 +350,7 @@ class _StepChecker(SafetyChecks):
         self._nodes: tuple = ()
 
     def step(self, nodes, me, before, leaders, committed):
-        """Check node `me`, one of `nodes`, after a step or a restart (then `before` is None).
+        """Check node `id`, one of `nodes`, after a step or a restart (then `before` is None).
         Returns the new `leaders` and `committed`. Raises Broken."""
         self._nodes = nodes
         self.leaders = dict(leaders)

@@ -27,7 +27,7 @@ class Workshop(Testbed):
     """`n` nodes and a client. Each receiver misses the share `loss` of the frames."""
 
     def __init__(self, n=5, loss=0.0):
-        super().__init__(n, gather_ms=1000)
+        super().__init__(n, bootstrap_ms=1000)
         self.loss = loss
         self.rng = Rng(n)
         self.drop = lambda message, to: self.is_lost()

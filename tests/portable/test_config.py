@@ -22,7 +22,11 @@ def changed(**settings):
 def test_a_node_has_defaults():
     config = Config(NODE)
     assert (config.id, config.channel) == (2, 1)
-    assert config.first.members == ((1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, VOTER, 0))
+    assert config.initial_configuration.members == (
+        (1, 1, VOTER, 0),
+        (2, 1, VOTER, 0),
+        (3, 1, VOTER, 0),
+    )
     assert config.new_machine().get(4) == 0
     assert config.secret == b"0" * 16
     assert config.settings.election_min_ms == 150 and config.settings.election_max_ms == 300
@@ -82,12 +86,16 @@ def test_an_error_names_the_missing_setting():
 
 
 def test_a_node_that_joins_has_no_first_configuration():
-    assert Config(changed(voters=[])).first.members == ()
+    assert Config(changed(voters=[])).initial_configuration.members == ()
 
 
 def test_a_voter_may_have_an_incarnation_and_a_chip():
-    assert Config(changed(voters=[1, [2, 7], 3])).first.find(2) == (7, VOTER, 0)
-    assert Config(changed(voters=[1, [2, 7, 99], 3])).first.find(2) == (7, VOTER, 99)
+    assert Config(changed(voters=[1, [2, 7], 3])).initial_configuration.find(2) == (7, VOTER, 0)
+    assert Config(changed(voters=[1, [2, 7, 99], 3])).initial_configuration.find(2) == (
+        7,
+        VOTER,
+        99,
+    )
 
 
 def test_the_size_of_the_database_is_a_setting():

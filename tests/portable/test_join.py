@@ -28,7 +28,7 @@ def test_new_nodes_begin_when_they_are_a_majority():
     testbed.boot(3)
     testbed.run(500)
     for number in (1, 2, 3):
-        assert testbed[number].state == READY and testbed[number].driver.joining.takes_part()
+        assert testbed[number].state == READY and testbed[number].driver.joining.is_participating()
 
 
 def test_a_majority_waits_a_moment_for_the_other_nodes():

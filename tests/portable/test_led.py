@@ -21,7 +21,7 @@ class Raft:
     """What the LED shows of a `raft.core.Raft`."""
 
     def __init__(self, role=FOLLOWER, leader=2, standing=VOTER):
-        self.me = 1
+        self.id = 1
         self.role = role
         self.leader = leader
         self.configuration = Configuration([(1, 1, standing, 0), (2, 1, VOTER, 0)])
@@ -30,7 +30,7 @@ class Raft:
 class Joined:
     """What the LED needs of a `firmware.membership.join.Joining`."""
 
-    def takes_part(self):
+    def is_participating(self):
         return True
 
 

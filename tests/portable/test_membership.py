@@ -315,11 +315,11 @@ def test_the_answers_of_others_have_no_say_and_neither_has_their_term():
     table.change_role(1, 3, REMOVED)
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
         for src, incarnation in ((3, 1), (9, 1), (2, 2), (2, 0)):
-            table[1].stranger = NOBODY
+            table[1].unknown_peer = NOBODY
             message = told(kind, src, 99, incarnation=incarnation, flags=SUCCESS | LEASE_GRANTED)
             table[1].step(message, table.now_ms)
             assert table[1].role == LEADER and table[1].term == 1, (kind, src)
-            assert table[1].stranger == src
+            assert table[1].unknown_peer == src
     table[1].step(told(ACK, 2, 99), table.now_ms)
     assert table[1].term == 99, "a member's term counts"
 

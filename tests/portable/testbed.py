@@ -131,7 +131,7 @@ class DriverNode:
 
 
 # Settings for tests in which nodes join: with the usual ones, that takes minutes.
-QUICK = {"gather_ms": 1000, "promote_ms": 500, "remove_ms": 5000, "snapshot_entries": 4}
+QUICK = {"bootstrap_ms": 1000, "promote_ms": 500, "remove_ms": 5000, "snapshot_entries": 4}
 
 
 class Testbed:

@@ -293,7 +293,7 @@ def test_caught_applying_something_else(monkeypatch):
     apply_committed = Raft.apply
 
     def on_node_2(raft, applied):
-        if raft.me == 2:
+        if raft.id == 2:
             raft.log.entry = lambda index: (1, 1, set_command(0, entry(raft.log, index)[0]))
         apply_committed(raft, applied)
         raft.log.__dict__.pop("entry", None)

@@ -50,7 +50,7 @@ def test_hellos_without_a_rate_limit_are_noticed(monkeypatch):
 
 def test_a_session_that_is_lost_with_the_epoch_is_noticed(monkeypatch):
     def client(self):
-        return client_name(self.raft.me, self.raft.identity >> 8, self.raft.epoch)
+        return client_name(self.raft.id, self.raft.identity >> 8, self.raft.epoch)
 
     monkeypatch.setattr(Proposals, "_client", client)
     with pytest.raises(Violation, match="answers a write with code"):

@@ -228,5 +228,5 @@ def test_a_node_whose_flash_was_erased_joins_soon():
     world.wipe(me)
     world.run(500)
     world.restart(me)
-    is_in = lambda: world.nodes[me].driver.joining.takes_part()  # noqa: E731
+    is_in = lambda: world.nodes[me].driver.joining.is_participating()  # noqa: E731
     assert world.run_until_true(is_in, 500)

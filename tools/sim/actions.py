@@ -284,7 +284,7 @@ class Actions:
         number, until_us = pending
 
         def give(raft):
-            self.nodes[raft.me].apps.activate(ADMIN_RUN, number)
+            self.nodes[raft.id].apps.activate(ADMIN_RUN, number)
 
         if not self._on_leader(give) and self.now_us < until_us:
             self.at(self.now_us + _AGAIN_US, self._run_app, pending)

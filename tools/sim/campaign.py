@@ -171,7 +171,7 @@ def _limits(seed, nodes):
         "planned_voters": random.choice((nodes, nodes, max(1, nodes - 2))) | 1,
         "promote_ms": random.choice((100, 500, 2000)),
         "remove_ms": random.choice((1000, 3000, 60_000)),
-        "gather_ms": 1000,
+        "bootstrap_ms": 1000,
     }
 
 

@@ -129,7 +129,7 @@ class Checks(SafetyChecks):
         self._sessions = Sessions(self._machine)
         self._digests = [self._machine.digest()]  # of the database, by applied index
         self._tables = [crc32(self._sessions.snapshot())]  # of the sessions, by applied index
-        self._configurations = [config.first]
+        self._configurations = [config.initial_configuration]
         self._apps = {0}  # apps that the cluster has decided on
         self._executions = {}  # index -> {command that the state machine applies: its answer}
         self._asked = {}  # command -> how often clients proposed it

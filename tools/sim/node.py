@@ -279,7 +279,9 @@ class SimulatedNode:
         """Write the node's identity and an empty log to the journal on `store`."""
         journal = Journal(store)
         journal.recover()
-        journal.identity(self.id, self.config.first.find(self.id)[0], self.identity.chip)
+        journal.identity(
+            self.id, self.config.initial_configuration.find(self.id)[0], self.identity.chip
+        )
         journal.sync()
 
     def open_store(self):
