@@ -37,7 +37,7 @@ def is_forward(datagram: bytes) -> bool:
     return is_frame and datagram[protocol.CONTENT_AT + 1] == FORWARD
 
 
-class Network:
+class LossySocket:
     """Wraps the collector's socket, to lose or delay what passes between it and its clients.
 
     Attributes:
@@ -99,7 +99,7 @@ class DemoCluster(Demo):
             self.cluster.port,
         )
         self.nodes = self.world.nodes
-        self.network = self._collector._udp = Network(self._udp, self.world)
+        self.network = self._collector._udp = LossySocket(self._udp, self.world)
         self.lock = threading.RLock()  # hold it to touch the world while the thread runs
         self._threaded = threaded
         self._virtual_s = itertools.count(0, STEP_S)

@@ -22,7 +22,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.sim.rng import Rng
-from tests.portable.network import told
+from tests.portable.network import make_message
 from tests.random_frames import RandomFrames
 
 CLUSTER = "test"
@@ -90,10 +90,10 @@ class RandomRecording:
         kind = rng.pick((ACK, ACK, ACK, STATUS, VOTE))
         if kind == VOTE:
             return self._says(node, VOTE, self._leader, flags=GRANTED)
-        told = {"applied_index": self._sent, "digest": self._machine.digest()}
+        make_message = {"applied_index": self._sent, "digest": self._machine.digest()}
         if kind == ACK:
-            return self._says(node, ACK, flags=SUCCESS, index=self._sent, heap=9, **told)
-        heard = self._says(node, STATUS, commit_index=self._sent, role=FOLLOWER, **told)
+            return self._says(node, ACK, flags=SUCCESS, index=self._sent, heap=9, **make_message)
+        heard = self._says(node, STATUS, commit_index=self._sent, role=FOLLOWER, **make_message)
         heard.database = self._machine.snapshot()
         return heard
 
@@ -111,7 +111,7 @@ class RandomRecording:
         return self._says(node, APPEND, commit_index=prev, entries=entries, **header)
 
     def _says(self, node, kind, dst=EVERYONE, **fields):
-        message = told(kind, node, self._term, dst=dst, **fields)
+        message = make_message(kind, node, self._term, dst=dst, **fields)
         buf = bytearray(FRAME_MAX)
         return self._heard(bytes(buf[: self._codecs[node].encode(message, buf)]))
 

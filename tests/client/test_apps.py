@@ -15,7 +15,7 @@ from raftnow.raft.message import ADMIN_REQUEST, COMMITTED, PIECE, POLL, STALE, S
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_store import MemoryFiles
 from raftnow.tools.sim.rng import Rng
-from tests.portable.network import told
+from tests.portable.network import make_message
 from tests.portable.testbed import SECRET, Testbed
 
 SIZE = 20_000
@@ -153,8 +153,8 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
 
     shop.frames.clear()
     assert shop.run(10_000, step)
-    told = [one for one in shop.of(STATUS, 2) if one.part == APP_STATUS]
-    shares = [AppStatus.read(one.data).share(SIZE) for one in told]
+    make_message = [one for one in shop.of(STATUS, 2) if one.part == APP_STATUS]
+    shares = [AppStatus.read(one.data).share(SIZE) for one in make_message]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
     activation = shop.activate(image)
@@ -466,5 +466,5 @@ def test_a_damaged_file_does_not_stop_a_node(workshop):
         file.write(end)
         file.close()
         for offset in (0, 1 << 15):
-            asked = told(POLL, 1, request=number, offset=offset)
+            asked = make_message(POLL, 1, request=number, offset=offset)
             shop[2].driver.apps.deployment().on_poll(asked)

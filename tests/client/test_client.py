@@ -37,7 +37,7 @@ from raftnow.raft.message import (
 from raftnow.raft.names import LAST_CLIENT_ID
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
 from raftnow.raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Codec
-from tests.portable.network import holding, told
+from tests.portable.network import holding, make_message
 
 NAME = "test"
 SECRET = bytes(range(32))
@@ -61,14 +61,14 @@ class FakeNode:
 
     def says(self, kind, dst, **fields):
         buf = bytearray(FRAME_MAX)
-        length = self.codec.encode(told(kind, self.codec.src, dst=dst, **fields), buf)
+        length = self.codec.encode(make_message(kind, self.codec.src, dst=dst, **fields), buf)
         self.batch.add(1, -50, b"\2\0\0\0\0\1", buf, length)
         return bytes(self.batch.take())
 
     def greets(self, one, now_ms, asks, **fields):
         """A HELLO: the node has heard the client, and `asks` for its HELLO."""
         self.codec.now_ms = now_ms + self.ahead_ms
-        heard = told(HELLO, one.id, epoch=one.codec.epoch, seq=one.codec.clock(now_ms))
+        heard = make_message(HELLO, one.id, epoch=one.codec.epoch, seq=one.codec.clock(now_ms))
         return self.says(HELLO, one.id, data=echo(heard, asks), **fields)
 
     def status(self, to, request, values, offset=0, size=None, **fields):

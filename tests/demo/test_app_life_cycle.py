@@ -13,7 +13,7 @@ from raftnow.tools.boards.apps import pack
 from tests import app_endings
 from tests.demo.test_apps import EXAMPLES, runs, shown
 from tests.demo.test_world import LEADER_MS
-from tests.portable.network import told
+from tests.portable.network import make_message
 
 IDLE = "async def main(cluster):\n    print('idle')\n"
 RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
@@ -36,7 +36,10 @@ def push(world, name, source):
         piece = {"digest": app.number, "total": len(app.image), "offset": offset}
         piece["data"] = app.image[offset : offset + FREE_IN_PIECE]
         world.touch(
-            leader, lambda _, p=piece: apps.deployment().on_piece(told(PIECE, FIRST_CLIENT_ID, **p))
+            leader,
+            lambda _, p=piece: apps.deployment().on_piece(
+                make_message(PIECE, FIRST_CLIENT_ID, **p)
+            ),
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
     world.touch(leader, lambda _: apps.activate(ADMIN_RUN, app.number))

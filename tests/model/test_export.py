@@ -14,7 +14,7 @@ from raftnow.raft.message import APPEND, COMMAND, NOOP
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS, Codec
 from raftnow.tools.cli import main as cli
-from tests.portable.network import told
+from tests.portable.network import make_message
 from tests.random_recording import CLUSTER, SECRET, RandomRecording
 
 WALL_MS = 1_700_000_000_000
@@ -38,7 +38,7 @@ def heard(frame, at_ms=1000, **fields):
 
 
 def encoded(kind, /, **fields):
-    message = told(kind, 3, **fields)
+    message = make_message(kind, 3, **fields)
     buf = bytearray(FRAME_MAX)
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 3, 1, 1)
     return bytes(buf[: codec.encode(message, buf)])

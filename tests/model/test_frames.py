@@ -9,7 +9,7 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import ACK, APPEND, HELLO, VOTE
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.wire import FIELDS
-from tests.portable.network import told
+from tests.portable.network import make_message
 from tests.random_recording import CLUSTER, RandomRecording
 
 LINE = {"type": "RequestVote", "node": [4, 255], "term": 7, "rssi": -40, "dropped": None}
@@ -82,8 +82,8 @@ def test_every_frame_has_a_line_and_all_its_fields(history):
 
 
 def test_a_damaged_recording_has_states_that_nobody_knows():
-    assert frames.described(told(HELLO, 1, 1, state=2)).endswith(": joined")
-    assert frames.described(told(HELLO, 1, 1, state=4)).endswith(": state 4")
+    assert frames.described(make_message(HELLO, 1, 1, state=2)).endswith(": joined")
+    assert frames.described(make_message(HELLO, 1, 1, state=4)).endswith(": state 4")
 
 
 def test_a_search_follows_the_moment(history):

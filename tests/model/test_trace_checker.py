@@ -32,7 +32,7 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.cli.main import app
 from raftnow.tools.sim import campaign, checks
-from tests.portable.network import told
+from tests.portable.network import make_message
 from tests.random_recording import CLUSTER, SECRET
 
 CLIENT_ID = FIRST_CLIENT_ID
@@ -57,7 +57,7 @@ class FrameSequence:
             codec.epoch, codec.seq = boot, 0
         codec.seq = fields.pop("seq", codec.seq + 1 + fields.pop("lost", 0)) - 1
         codec.count = codec.seq & 0xFF
-        message = told(kind, src, term, **fields)
+        message = make_message(kind, src, term, **fields)
         frame = bytearray(FRAME_MAX)
         length = codec.encode(message, frame)
         clear = in_clear(secrets, bytes(frame[:length]))

@@ -30,7 +30,7 @@ from raftnow.raft.wire import FRAME_MAX, Codec
 SECRET = b"0123456789abcdef"
 LONG_MS = 1000  # longer than any timeout or promise
 
-begin_ms = 0  # when a Table begins; run.py may set it
+begin_ms = 0  # when a Network begins; run.py may set it
 
 
 def raises(error, function, *arguments):
@@ -59,7 +59,7 @@ def name(me):
     return identity(me, 1)
 
 
-def told(type, src, term=0, **fields):
+def make_message(type, src, term=0, **fields):
     """The Message that node `src`, in its first life, says to all."""
     message = Message()
     message.type, message.src, message.term, message.dst = type, src, term, EVERYONE
@@ -103,7 +103,7 @@ class Member:
         raft.saved()
 
 
-class Table:
+class Network:
     """Cores 1..n. All answer the leader, and at once, or with `in_turn` as nodes do.
     `frames` holds (src, dst, bytes) on their way, oldest first."""
 
@@ -119,9 +119,9 @@ class Table:
         self.cut = set()  # (src, dst) pairs over which nothing passes
         self.told = []  # (request, code, index) of each RESULT
         for me in self.voters:
-            self._seat(me, None)
+            self._start_member(me, None)
 
-    def _seat(self, me, durable):
+    def _start_member(self, me, durable):
         first = self.first if me in self.first else []
         self.members[me] = Member(me, first, durable, self.settings)
         self.members[me].raft.start(self.now_ms)
@@ -131,7 +131,7 @@ class Table:
 
     def crash(self, me):
         """Power cut and restart: only what is durable comes back."""
-        self._seat(me, self.members[me].durable)
+        self._start_member(me, self.members[me].durable)
 
     def answer(self, me):
         """What `me` owes, it says now."""
@@ -186,7 +186,7 @@ class Table:
         assert self.ears.decode(frame, len(frame), message) is None
         return message
 
-    def hand(self, dst, frame):
+    def deliver(self, dst, frame):
         """Give one frame to `dst`, and do its duties."""
         message = self.read(frame)
         self[dst].step(message, self.now_ms)
@@ -204,7 +204,7 @@ class Table:
             if not self.frames:
                 return
             _, dst, frame = self.frames.pop(0)
-            self.hand(dst, frame)
+            self.deliver(dst, frame)
         raise AssertionError("the members never stop talking")
 
     def wait(self, ms):
@@ -229,9 +229,9 @@ class Table:
         self.settle()
         self.tick(0, [me])  # a lone voter leads in the step behind the write of its vote
         assert self[me].role == LEADER, "no majority for %d" % me
-        self.spread(me)
+        self.replicate(me)
 
-    def wins(self, me, *helpers):
+    def win_election(self, me, *helpers):
         """Make `me` a leader that has not heard an ack yet; by default, everybody helps."""
         self.now_ms += LONG_MS
         self[me].election_at_ms = self.now_ms
@@ -239,17 +239,17 @@ class Table:
         while self[me].role != LEADER:
             _, dst, frame = self.frames.pop(0)
             if dst == me or not helpers or dst in helpers:
-                self.hand(dst, frame)
+                self.deliver(dst, frame)
         self.frames.clear()
 
     def write(self, me, command):
         """Propose at leader `me`, and let it commit."""
         index = self[me].propose(command)
         self.flush(me)
-        self.spread(me)
+        self.replicate(me)
         return index
 
-    def beat(self, leader, rounds=4, ms=50):
+    def run_heartbeats(self, leader, rounds=4, ms=50):
         """Time passes, everybody does what is due, and only `leader` does anything by itself."""
         for _ in range(rounds):
             self.now_ms += ms
@@ -267,19 +267,19 @@ class Table:
     def join(self, leader, me):
         """Node `me` is switched on, and `leader` takes it in as a learner."""
         self.voters.append(me)
-        self._seat(me, None)
+        self._start_member(me, None)
         change(self[leader], me, 1, LEARNER, me)
-        self.beat(leader)
+        self.run_heartbeats(leader)
         assert self[me].configuration.contains(name(me))
 
     def change_role(self, leader, member, role):
         """The leader is told to, and all hear of it."""
         index = change_role(self[leader], member, role)
         self.flush(leader)
-        self.spread(leader)
+        self.replicate(leader)
         return index
 
-    def spread(self, me):
+    def replicate(self, me):
         """Let leader `me` send its news, hear of it, and send that the news is committed."""
         for _ in range(3):
             self[me].heartbeat_at_ms = self.now_ms
@@ -291,8 +291,8 @@ class Table:
         return [log.entry(i) for i in range(log.base_index + 1, log.last_index + 1)]
 
 
-def led(n=3, settings=None, in_turn=False):
-    """A Table whose node 1 leads."""
-    table = Table(n, settings, in_turn)
-    table.elect(1)
-    return table
+def with_leader(n=3, settings=None, in_turn=False):
+    """A Network whose node 1 leads."""
+    network = Network(n, settings, in_turn)
+    network.elect(1)
+    return network

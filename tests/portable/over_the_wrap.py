@@ -7,26 +7,26 @@ import time
 
 from raftnow.firmware.clock import Clock
 from raftnow.raft.database import set_command
-from tests.portable.network import LONG_MS, Table
+from tests.portable.network import LONG_MS, Network
 
 _WRITE_MS = 50
 
 assert time.ticks_add(0, -1) == (1 << 30) - 1
 first = time.ticks_ms()
-table = Table()
-table.elect(1)
+network = Network()
+network.elect(1)
 clock = Clock()
-ahead_ms = table.now_ms  # of the clock: it took time to elect
+ahead_ms = network.now_ms  # of the clock: it took time to elect
 writes = 0
 while not LONG_MS < time.ticks_ms() < first:
-    passed_ms = ahead_ms + clock.now_ms() - table.now_ms
+    passed_ms = ahead_ms + clock.now_ms() - network.now_ms
     assert 0 <= passed_ms < 100, passed_ms
-    table.tick(passed_ms)
-    table.settle()
-    if table.now_ms >= ahead_ms + writes * _WRITE_MS:
-        table.write(1, set_command(0, writes))
+    network.tick(passed_ms)
+    network.settle()
+    if network.now_ms >= ahead_ms + writes * _WRITE_MS:
+        network.write(1, set_command(0, writes))
         writes += 1
     time.sleep_ms(5)
-assert [table[me].term for me in (1, 2, 3)] == [1, 1, 1]
-assert [table[me].machine.values[0] for me in (1, 2, 3)] == [writes - 1] * 3
+assert [network[me].term for me in (1, 2, 3)] == [1, 1, 1]
+assert [network[me].machine.values[0] for me in (1, 2, 3)] == [writes - 1] * 3
 print("%d ms, %d writes, 1 leader" % (time.ticks_diff(time.ticks_ms(), first), writes))

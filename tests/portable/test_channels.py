@@ -9,7 +9,7 @@ from raftnow.raft.message import ADMIN_REQUEST, ANNOUNCE, DISCOVER, LEARNER, NOB
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import Codec
-from tests.portable.network import told
+from tests.portable.network import make_message
 
 
 class ChannelNode:
@@ -47,7 +47,7 @@ class ChannelNode:
             for kind, *_ in self.run(1):
                 if kind == DISCOVER:
                     codec = self.codec
-                    return echo(told(kind, 1, epoch=codec.epoch, seq=codec.clock(self.now)))
+                    return echo(make_message(kind, 1, epoch=codec.epoch, seq=codec.clock(self.now)))
 
     def requested_channels(self):
         """The channels that the leader hears of."""
@@ -56,7 +56,7 @@ class ChannelNode:
     def announce(self, channel, data, index=0, src=2):
         self.said += 1
         said = {"channel": channel, "index": index, "data": data, "seq": self.said}
-        self.channels.on_frame(told(ANNOUNCE, src, **said), self.now)
+        self.channels.on_frame(make_message(ANNOUNCE, src, **said), self.now)
 
 
 def test_a_node_without_a_leader_visits_all_channels_and_returns_home_between():
@@ -161,12 +161,12 @@ def test_recorded_frames_of_a_collector_do_not_end_the_search_for_it():
     calls = []
 
     def announce_here(data):
-        call = told(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=node.now)
+        call = make_message(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=node.now)
         calls.append(call)
         node.channels.on_frame(call, node.now)
 
     announce_here(b"")
-    announce_here(echo(told(DISCOVER, 1, seq=node.now)))
+    announce_here(echo(make_message(DISCOVER, 1, seq=node.now)))
     looks = 0
     for _ in range(12):
         for _ in range(2500):

@@ -17,7 +17,7 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.wire import FREE_IN_APPEND
-from tests.portable.network import led, raises, told
+from tests.portable.network import make_message, raises, with_leader
 
 
 def test_a_configuration_is_what_was_encoded():
@@ -57,13 +57,13 @@ def test_what_is_no_configuration_is_rejected():
 
 def test_a_frame_with_a_malformed_configuration_is_dropped():
     """It would take effect at once, on every node that appends it."""
-    table = led()
+    network = with_leader()
     good = Configuration([(1, 1, VOTER, 0)]).encode()
     for data, reason in ((good, None), (good[:-1], "body"), (good + good, "body")):
-        message = told(APPEND, 2, 1, entries=[(1, CONFIGURATION, data)])
+        message = make_message(APPEND, 2, 1, entries=[(1, CONFIGURATION, data)])
         buf = bytearray(250)
-        length = table.members[2].codec.encode(message, buf)
-        assert table.members[3].codec.decode(buf, length, Message()) == reason
+        length = network.members[2].codec.encode(message, buf)
+        assert network.members[3].codec.decode(buf, length, Message()) == reason
 
 
 def test_a_removed_id_keeps_its_incarnation():
@@ -79,13 +79,13 @@ def test_more_ids_than_fit_into_one_frame_are_rejected():
     members = [(me, 1, VOTER, 0) for me in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
     assert entries.size_of(entry, 0) <= FREE_IN_APPEND
-    table = led()
+    network = with_leader()
     others = [(me, 1, REMOVED, 0) for me in range(4, MEMBERS_MAX + 1)]
-    raft = table[1]
+    raft = network[1]
     raft.append_as_leader(
         CONFIGURATION, Configuration(list(raft.configuration.members) + others).encode()
     )
-    table.beat(1)
+    network.run_heartbeats(1)
     assert len(raft.configuration.members) == MEMBERS_MAX
     assert "at most" in str(raises(ValueError, change, raft, 99, 1, LEARNER, 0))
     change(raft, MEMBERS_MAX, 2, LEARNER, 0)  # an id that was used already is none more

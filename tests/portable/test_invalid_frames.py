@@ -15,15 +15,15 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.network import Table, led, told
+from tests.portable.network import Network, make_message, with_leader
 
 
 def written():
     """Node 1 leads term 1; entries 1 (its first) and 2 are committed everywhere."""
-    table = led()
-    table.write(1, set_command(0, 5))
-    assert table[2].commit_index == 2
-    return table
+    network = with_leader()
+    network.write(1, set_command(0, 5))
+    assert network[2].commit_index == 2
+    return network
 
 
 def state(raft):
@@ -39,15 +39,15 @@ def rejects(raft, message, now_ms):
 
 
 def test_a_leader_rejects_another_one_of_its_term():
-    table = written()
-    leader = table[1]
-    assert rejects(leader, told(APPEND, 3, 1, prev_index=2, prev_term=1), table.now_ms)
-    assert rejects(leader, told(SNAPSHOT, 3, 1, last_index=9, last_term=1), table.now_ms)
+    network = written()
+    leader = network[1]
+    assert rejects(leader, make_message(APPEND, 3, 1, prev_index=2, prev_term=1), network.now_ms)
+    assert rejects(leader, make_message(SNAPSHOT, 3, 1, last_index=9, last_term=1), network.now_ms)
 
 
 def test_a_leader_that_lacks_what_is_committed_is_rejected():
-    table = written()
-    raft, now_ms = table[2], table.now_ms
+    network = written()
+    raft, now_ms = network[2], network.now_ms
     other = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
     for prev_index, prev_term, entries in (
         (1, 0, []),
@@ -56,50 +56,54 @@ def test_a_leader_that_lacks_what_is_committed_is_rejected():
         (0, 0, [(0, NOOP, b"")]),
         (0, 0, [other[0], (0, COMMAND, b"")]),
     ):
-        message = told(APPEND, 3, 1, prev_index=prev_index, prev_term=prev_term, entries=entries)
+        message = make_message(
+            APPEND, 3, 1, prev_index=prev_index, prev_term=prev_term, entries=entries
+        )
         assert rejects(raft, message, now_ms), (prev_index, prev_term, entries)
-    assert rejects(raft, told(SNAPSHOT, 3, 1, last_index=2, last_term=0), now_ms)
-    assert rejects(raft, told(SNAPSHOT, 3, 1, last_index=9, last_term=0), now_ms)
-    assert raft.step(told(APPEND, 1, 1, prev_index=0, prev_term=0, entries=other), now_ms)
-    assert table.entries(2) == table.entries(1)
+    assert rejects(raft, make_message(SNAPSHOT, 3, 1, last_index=2, last_term=0), now_ms)
+    assert rejects(raft, make_message(SNAPSHOT, 3, 1, last_index=9, last_term=0), now_ms)
+    assert raft.step(make_message(APPEND, 1, 1, prev_index=0, prev_term=0, entries=other), now_ms)
+    assert network.entries(2) == network.entries(1)
 
 
 def test_what_can_be_no_log_is_rejected():
-    table = written()
-    raft, now_ms = table[2], table.now_ms
+    network = written()
+    raft, now_ms = network[2], network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
-    raft.step(told(APPEND, 3, 4, prev_index=2, prev_term=1), now_ms)
+    raft.step(make_message(APPEND, 3, 4, prev_index=2, prev_term=1), now_ms)
     for entries in (falling, falling[:1] + [(5, NOOP, b"")]):
-        message = told(APPEND, 3, 4, prev_index=2, prev_term=1, entries=entries)
+        message = make_message(APPEND, 3, 4, prev_index=2, prev_term=1, entries=entries)
         assert rejects(raft, message, now_ms)
-    assert rejects(raft, told(SNAPSHOT, 3, 4, last_index=9, last_term=5), now_ms)
+    assert rejects(raft, make_message(SNAPSHOT, 3, 4, last_index=9, last_term=5), now_ms)
 
 
 def test_a_term_far_ahead_ends_no_elections():
-    table = written()
-    raft, now_ms = table[2], table.now_ms + 10_000  # no promise, no leader
+    network = written()
+    raft, now_ms = network[2], network.now_ms + 10_000  # no promise, no leader
     for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
-        message = told(VOTE_REQUEST, 3, term, last_index=9, last_term=1, flags=0)
+        message = make_message(VOTE_REQUEST, 3, term, last_index=9, last_term=1, flags=0)
         assert rejects(raft, message, now_ms) != is_believed and (raft.term == term) == is_believed
 
 
 def full(**settings):
     """Node 2 hears a leader of term 2 that commits nothing, until it takes no more."""
-    table = Table(3, Settings(**settings))
-    raft = table[2]
+    network = Network(3, Settings(**settings))
+    raft = network[2]
     index = 0
     answers = []
     while index < 5000:
         entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
-        message = told(APPEND, 3, 2, prev_index=index, prev_term=2 if index else 0, entries=[entry])
+        message = make_message(
+            APPEND, 3, 2, prev_index=index, prev_term=2 if index else 0, entries=[entry]
+        )
         message.commit_index = 0
         message.ack_mask = 0b010
-        assert raft.step(message, table.now_ms)
+        assert raft.step(message, network.now_ms)
         answers.clear()
         raft.outbox.drain(lambda m: answers.append((m.type, m.flags & SUCCESS, m.index)), True)
         if raft.log.last_index == index:
             assert answers == [(ACK, SUCCESS, index)], "it says how far it has them"
-            return table, raft
+            return network, raft
         index += 1
     raise AssertionError("it takes whatever comes")
 
@@ -112,28 +116,28 @@ def test_a_follower_s_log_is_bounded_in_bytes_and_in_entries():
 
 
 def test_a_follower_that_is_full_goes_on_when_something_is_committed():
-    table, raft = full(log_bytes=1024)
+    network, raft = full(log_bytes=1024)
     last = raft.log.last_index
     entries = [(2, COMMAND, bytes(64))]
-    message = told(APPEND, 3, 2, prev_index=last, prev_term=2, entries=list(entries))
+    message = make_message(APPEND, 3, 2, prev_index=last, prev_term=2, entries=list(entries))
     message.commit_index = last
-    assert raft.step(message, table.now_ms) and raft.commit_index == last
-    table.flush(2)
-    assert raft.step(message, table.now_ms) and raft.log.last_index == last + 1
+    assert raft.step(message, network.now_ms) and raft.commit_index == last
+    network.flush(2)
+    assert raft.step(message, network.now_ms) and raft.log.last_index == last + 1
 
 
 def test_what_an_honest_leader_has_always_fits():
     """A follower that knows of no commit, and a leader with as much as it may have."""
-    table = led(3, Settings(log_bytes=1024, window=1000))
-    table.cut = {(2, 1), (3, 1), (1, 3)}
-    while table[1].log.size <= 1024 - 16:
-        table[1].propose(bytes(16))
-    table.beat(1, 4)
+    network = with_leader(3, Settings(log_bytes=1024, window=1000))
+    network.cut = {(2, 1), (3, 1), (1, 3)}
+    while network[1].log.size <= 1024 - 16:
+        network[1].propose(bytes(16))
+    network.run_heartbeats(1, 4)
     assert (
-        table[1].log.last_index - table[1].log.base_index > 60
-        and table[2].log.last_index == table[1].log.last_index
+        network[1].log.last_index - network[1].log.base_index > 60
+        and network[2].log.last_index == network[1].log.last_index
     )
-    table.cut = set()
-    table.elect(2)
-    assert table[2].role == LEADER and table[2].commit_index == table[2].log.last_index
-    assert table[1].role == FOLLOWER and table[1].log.last_index == table[2].log.last_index
+    network.cut = set()
+    network.elect(2)
+    assert network[2].role == LEADER and network[2].commit_index == network[2].log.last_index
+    assert network[1].role == FOLLOWER and network[1].log.last_index == network[2].log.last_index

@@ -3,7 +3,7 @@
 from examples.lampplan import FORGET, TIMES_MAX, LampPlan, set_command
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL
 from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.network import Table, raises
+from tests.portable.network import Network, raises
 
 
 def lit(*plan):
@@ -14,15 +14,15 @@ def lit(*plan):
 
 
 def test_a_cluster_agrees_on_it():
-    table = Table(3)
-    for me in table.voters:
-        table[me].machine = table[me].sessions.machine = LampPlan()
-    table.elect(1)
-    table.write(1, set_command(420, 80))
-    table.write(1, set_command(1320, 0))
-    for me in table.voters:
-        assert table[me].machine.plan == {420: 80, 1320: 0}
-        assert table[me].machine.digest() == table[1].machine.digest()
+    network = Network(3)
+    for me in network.voters:
+        network[me].machine = network[me].sessions.machine = LampPlan()
+    network.elect(1)
+    network.write(1, set_command(420, 80))
+    network.write(1, set_command(1320, 0))
+    for me in network.voters:
+        assert network[me].machine.plan == {420: 80, 1320: 0}
+        assert network[me].machine.digest() == network[1].machine.digest()
 
 
 def test_plan_and_forget():

@@ -7,7 +7,7 @@ from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot, image_digest, pack
 from raftnow.raft.wire import FREE_IN_SNAPSHOT, HEADER_SIZE, TAG_SIZE
-from tests.portable.network import Table, holding, led, name, raises, told
+from tests.portable.network import Network, holding, make_message, name, raises, with_leader
 from tests.portable.testbed import Testbed
 
 EMPTY = b"\0\0\x14\0" + bytes(20)  # no members, no sessions, no keys
@@ -19,41 +19,41 @@ def small():
 
 def lagging(size=5, n=3, who=(3,), in_turn=False):
     """Nodes `who` have heard nothing for a long time."""
-    table = Table(n, small(), in_turn)
-    for me in table.voters:
-        holding([0] * size, table[me].machine)
-    table.elect(1)
-    table.isolate(*who)
+    network = Network(n, small(), in_turn)
+    for me in network.voters:
+        holding([0] * size, network[me].machine)
+    network.elect(1)
+    network.isolate(*who)
     for i in range(40):
-        table.write(1, set_command(i % size, i))
-    assert table[1].log.base_index > 20
-    table.cut = set()
-    return table
+        network.write(1, set_command(i % size, i))
+    assert network[1].log.base_index > 20
+    network.cut = set()
+    return network
 
 
-def assert_equal(table):
-    first = table[table.voters[0]].machine.values
-    assert all(table[me].machine.values == first for me in table.voters), [
-        table[me].machine.values for me in table.voters
+def assert_equal(network):
+    first = network[network.voters[0]].machine.values
+    assert all(network[me].machine.values == first for me in network.voters), [
+        network[me].machine.values for me in network.voters
     ]
-    assert len({table[me].applied_index for me in table.voters}) == 1
+    assert len({network[me].applied_index for me in network.voters}) == 1
 
 
 def test_the_log_is_bounded_in_bytes_too():
     """If no majority takes its entries, the leader says that it is busy."""
-    table = led(3, Settings(log_bytes=1024, snapshot_entries=10000, window=100000))
+    network = with_leader(3, Settings(log_bytes=1024, snapshot_entries=10000, window=100000))
     for i in range(100):
-        table.write(1, set_command(i % 5, i))
-        assert table[1].log.size <= 1024
-    assert_equal(table)
-    table.cut = {(1, 2), (1, 3)}
+        network.write(1, set_command(i % 5, i))
+        assert network[1].log.size <= 1024
+    assert_equal(network)
+    network.cut = {(1, 2), (1, 3)}
 
     def flood():
         for i in range(1000):
-            table[1].propose(set_command(0, i))
+            network[1].propose(set_command(0, i))
 
     raises(Busy, flood)
-    assert table[1].log.size <= 1024 and table[1].commit_index == 101
+    assert network[1].log.size <= 1024 and network[1].commit_index == 101
 
 
 def test_who_was_off_catches_up_while_all_write_long_texts():
@@ -83,70 +83,70 @@ def test_who_was_off_catches_up_while_all_write_long_texts():
 
 
 def test_the_snapshot_for_a_node_that_went_off_is_forgotten():
-    table = lagging(300)
-    follower = table[1].followers[name(3)]
-    table.tick(50, [1])
+    network = lagging(300)
+    follower = network[1].followers[name(3)]
+    network.tick(50, [1])
     while follower.outgoing is None:
-        _, dst, frame = table.frames.pop(0)
-        table.hand(dst, frame)
-    table.isolate(3)
-    table.frames.clear()
-    table.beat(1, 2 * table.settings.quorum_ms // 50)
+        _, dst, frame = network.frames.pop(0)
+        network.deliver(dst, frame)
+    network.isolate(3)
+    network.frames.clear()
+    network.run_heartbeats(1, 2 * network.settings.quorum_ms // 50)
     for i in range(9):
-        table.write(1, set_command(0, i))
+        network.write(1, set_command(0, i))
     assert follower.outgoing is None
 
 
 def test_more_entries_than_usual_from_one_snapshot_to_the_next():
     """After a power cut of all, none of them is known to be committed."""
-    table = led(3, Settings(window=50, snapshot_entries=1000, log_bytes=20_000))
+    network = with_leader(3, Settings(window=50, snapshot_entries=1000, log_bytes=20_000))
     for i in range(650):
-        table[1].propose(set_command(0, i))
+        network[1].propose(set_command(0, i))
         if i % 50 == 49:
-            table.flush(1)
-            table.spread(1)
-    assert table[1].snapshot.index == 0
-    for me in table.voters:
-        table.crash(me)
-    table.frames.clear()
-    table.elect(1)
-    assert table[1].commit_index == table[1].log.last_index
-    assert_equal(table)
+            network.flush(1)
+            network.replicate(1)
+    assert network[1].snapshot.index == 0
+    for me in network.voters:
+        network.crash(me)
+    network.frames.clear()
+    network.elect(1)
+    assert network[1].commit_index == network[1].log.last_index
+    assert_equal(network)
 
 
 def test_three_nodes_are_served_at_once():
-    table = lagging(300, 7, (5, 6, 7), in_turn=True)
-    table.beat(1, 40, 30)
-    assert_equal(table)
-    assert all(table[me].snapshot.index > 20 for me in (5, 6, 7))
+    network = lagging(300, 7, (5, 6, 7), in_turn=True)
+    network.run_heartbeats(1, 40, 30)
+    assert_equal(network)
+    assert all(network[me].snapshot.index > 20 for me in (5, 6, 7))
 
 
 def test_every_chunk_lost_once_and_sent_twice():
-    table = lagging(size=300)
+    network = lagging(size=300)
     dropped = set()
     for _ in range(100):
-        table.tick(30, [1])
-        while table.frames:
-            _, dst, frame = table.frames.pop(0)
+        network.tick(30, [1])
+        while network.frames:
+            _, dst, frame = network.frames.pop(0)
             end = len(frame) - TAG_SIZE
-            body = bytes(table.members[dst].codec.secrets.open(frame, end, 0)[HEADER_SIZE:end])
+            body = bytes(network.members[dst].codec.secrets.open(frame, end, 0)[HEADER_SIZE:end])
             if frame[1] in (SNAPSHOT, SNAPSHOT_ACK) and body not in dropped:
                 dropped.add(body)
                 continue
-            table.hand(dst, frame)
-            table.hand(dst, frame)
+            network.deliver(dst, frame)
+            network.deliver(dst, frame)
     assert len(dropped) > 8
-    assert_equal(table)
+    assert_equal(network)
 
 
 def test_a_frame_across_the_snapshot_s_edge_deletes_nothing():
     """openraft #511: what is compacted is committed, and no conflict."""
-    table = led(3, small())
+    network = with_leader(3, small())
     for i in range(30):
-        table.write(1, set_command(0, i))
-    follower = table[2]
+        network.write(1, set_command(0, i))
+    follower = network[2]
     base, last = follower.log.base_index, follower.log.last_index
-    message = told(
+    message = make_message(
         APPEND, 1, 1, prev_index=base - 3, prev_term=1, commit_index=last, ack_mask=0b010
     )
     message.entries = [(1, COMMAND, set_command(0, 0))] * 2
@@ -162,7 +162,7 @@ def test_a_frame_across_the_snapshot_s_edge_deletes_nothing():
 
 
 def chunk(snapshot, offset, data, term=1, src=1, dst=2):
-    message = told(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
+    message = make_message(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
     message.last_index, message.last_term = snapshot.index, snapshot.term
     message.total, message.digest = len(snapshot.image), image_digest(snapshot.image)
     return message
@@ -175,39 +175,39 @@ def wanted(raft):
 
 
 def test_chunks_out_of_order_only_name_what_is_wanted():
-    table = led()
-    raft = table[2]
+    network = with_leader()
+    raft = network[2]
     size = FREE_IN_SNAPSHOT
-    holding([1000] * 80, table[1].machine)
-    snapshot = Snapshot(50, 1, pack(table[1]).image)
+    holding([1000] * 80, network[1].machine)
+    snapshot = Snapshot(50, 1, pack(network[1]).image)
     assert 2 * size < len(snapshot.image) < 3 * size
     for offset in (size, 2 * size, 0, 0, 2 * size, size):
         data = snapshot.image[offset : offset + size]
-        raft.step(chunk(snapshot, offset, data), table.now_ms)
+        raft.step(chunk(snapshot, offset, data), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 2)]
-    raft.step(chunk(snapshot, 2 * size, snapshot.image[2 * size :]), table.now_ms)
+    raft.step(chunk(snapshot, 2 * size, snapshot.image[2 * size :]), network.now_ms)
     assert raft.ready().snapshot is raft.snapshot
     assert raft.commit_index == raft.applied_index == 50
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, len(snapshot.image))]
 
 
 def test_empty_chunks_take_no_memory():
-    table = led()
-    snapshot = Snapshot(50, 1, pack(table[1]).image)
+    network = with_leader()
+    snapshot = Snapshot(50, 1, pack(network[1]).image)
     for _ in range(10):
-        table[2].step(chunk(snapshot, 0, b""), table.now_ms)
-    assert table[2].incoming.chunks == []
+        network[2].step(chunk(snapshot, 0, b""), network.now_ms)
+    assert network[2].incoming.chunks == []
 
 
 def test_a_damaged_image_is_wanted_again():
-    table = led()
-    raft = table[2]
+    network = with_leader()
+    raft = network[2]
     before = raft.machine.snapshot()
-    snapshot = Snapshot(50, 1, pack(table[1]).image)
-    raft.step(chunk(snapshot, 0, b"x" * len(snapshot.image)), table.now_ms)
+    snapshot = Snapshot(50, 1, pack(network[1]).image)
+    raft.step(chunk(snapshot, 0, b"x" * len(snapshot.image)), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
     assert raft.machine.snapshot() == before and raft.commit_index == 1
-    raft.step(chunk(snapshot, 0, snapshot.image), table.now_ms)
+    raft.step(chunk(snapshot, 0, snapshot.image), network.now_ms)
     assert raft.commit_index == 50
 
 
@@ -215,32 +215,32 @@ def test_the_rejection_of_an_old_frame_is_no_gap_report():
     """A follower in the leader's new term rejects a late heartbeat of the old one with index 0. The
     leader takes that for 'I have nothing', and sends a whole snapshot to a node that lacks
     nothing."""
-    table = Table(3, Settings(snapshot_entries=4, keep_entries=0))
-    table.elect(1)
+    network = Network(3, Settings(snapshot_entries=4, keep_entries=0))
+    network.elect(1)
     for value in range(12):
-        table.write(1, set_command(0, value))
-    table.now_ms += 50
-    for follower in table[1].followers.values():
-        follower.last_contact_ms = table.now_ms
-    table.tick(0, [1])
-    late = [f for f in table.frames if f[1] == 2][0][2]
-    table.frames[:] = []
-    table[1].become_follower(1, 0)
-    table.wins(1)
-    table.hand(2, late)
-    answer = [f for f in table.frames if f[1] == 1][0][2]
-    table.frames[:] = []
-    table.hand(1, answer)
-    assert not [f for f in table.frames if f[2][1] == SNAPSHOT]
+        network.write(1, set_command(0, value))
+    network.now_ms += 50
+    for follower in network[1].followers.values():
+        follower.last_contact_ms = network.now_ms
+    network.tick(0, [1])
+    late = [f for f in network.frames if f[1] == 2][0][2]
+    network.frames[:] = []
+    network[1].become_follower(1, 0)
+    network.win_election(1)
+    network.deliver(2, late)
+    answer = [f for f in network.frames if f[1] == 1][0][2]
+    network.frames[:] = []
+    network.deliver(1, answer)
+    assert not [f for f in network.frames if f[2][1] == SNAPSHOT]
 
 
 def test_what_follows_the_snapshot_stays():
     """Figure 13, 6: entries behind one that the snapshot ends with are kept, and not committed."""
-    table = led()
-    raft = table[2]
+    network = with_leader()
+    raft = network[2]
     for i in range(4):
         raft.log.append((1, COMMAND, set_command(0, i)))
-    raft.step(chunk(Snapshot(3, 1, EMPTY), 0, EMPTY), table.now_ms)
+    raft.step(chunk(Snapshot(3, 1, EMPTY), 0, EMPTY), network.now_ms)
     assert (raft.log.base_index, raft.log.last_index, raft.commit_index) == (3, 5, 3)
-    raft.step(chunk(Snapshot(4, 9, EMPTY), 0, EMPTY, term=9), table.now_ms)
+    raft.step(chunk(Snapshot(4, 9, EMPTY), 0, EMPTY, term=9), network.now_ms)
     assert (raft.log.base_index, raft.log.base_term, raft.log.last_index) == (4, 9, 4)

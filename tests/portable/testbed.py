@@ -24,7 +24,7 @@ from raftnow.raft.message import (
 from raftnow.raft.sessions import client_name
 from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
-from tests.portable.network import told
+from tests.portable.network import make_message
 
 SECRET = b"0" * 16
 CLIENT_ID = 0xE5
@@ -263,7 +263,9 @@ class Testbed:
         data = b""
         for number in answers:
             node = self.nodes[number]
-            heard = told(HELLO, node.config.id, epoch=node.driver.codec.epoch, seq=self.now_ms)
+            heard = make_message(
+                HELLO, node.config.id, epoch=node.driver.codec.epoch, seq=self.now_ms
+            )
             data += echo(heard, False)
         said = {"dst": dst, "state": state, "chip": chip, "data": data}
         return self.made(HELLO, src, incarnation, **said)
@@ -271,7 +273,7 @@ class Testbed:
     def sealed(self, codec, type, fields):
         buf = bytearray(FRAME_MAX)
         codec.now_ms = self.now_ms
-        return bytes(buf[: codec.encode(told(type, codec.src, **fields), buf)])
+        return bytes(buf[: codec.encode(make_message(type, codec.src, **fields), buf)])
 
     def deliver_to(self, number, *frames, ms=20):
         """Node `number` receives these, one after the other."""
@@ -324,7 +326,7 @@ def running(**settings):
     return testbed
 
 
-def begun(n=3, chips=True):
+def bootstrapped(n=3, chips=True):
     """A cluster of `n` nodes that were switched on together, with a leader and one write."""
     testbed = Testbed(n, chips, **QUICK)
     testbed.boot(*range(1, n + 1))
