@@ -2,7 +2,7 @@
 
 from binascii import unhexlify
 
-from raftnow.firmware.config_values import ConfigError, choice, text, whole
+from raftnow.firmware.config_values import ConfigError, pop_choice, pop_int, pop_string
 from raftnow.raft.auth import cluster_hash, title
 from raftnow.raft.message import const
 
@@ -20,12 +20,12 @@ class Settings:
     """
 
     def __init__(self, values):
-        self.link = choice(values, "link", LINKS)
+        self.link = pop_choice(values, "link", LINKS)
         if self.link == "station" and "ssid" not in values:
             raise ConfigError("ssid is missing: the name of the router's network")
-        self.ssid = text(values, "ssid", 1, 32, "raftnow")
-        self.password = text(values, "password", 8, 63, "")
-        name = text(values, "cluster", 1, 40, "")
+        self.ssid = pop_string(values, "ssid", 1, 32, "raftnow")
+        self.password = pop_string(values, "password", 8, 63, "")
+        name = pop_string(values, "cluster", 1, 40, "")
         if not name:
             raise ConfigError("cluster is missing: the name of the cluster")
         titles = [title(name, 1 + i) for i in range(_GENERATIONS)]
@@ -36,8 +36,8 @@ class Settings:
             self.discovery_key = b""
         if len(self.discovery_key) != 32:
             raise ConfigError("discovery_key is 32 bytes in hexadecimal digits")
-        self.secret_number = whole(values, "secret_number", 0, 15, 0)
-        self.udp_host = text(values, "udp_host", 1, 63, "0.0.0.0")
+        self.secret_number = pop_int(values, "secret_number", 0, 15, 0)
+        self.udp_host = pop_string(values, "udp_host", 1, 63, "0.0.0.0")
         if " " in self.udp_host:
             raise ConfigError("udp_host is the address to listen at, like 0.0.0.0")
-        self.udp_port = whole(values, "udp_port", 1, 65535, 5310)
+        self.udp_port = pop_int(values, "udp_port", 1, 65535, 5310)

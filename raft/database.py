@@ -1,6 +1,6 @@
 """The database that the nodes share: keys, each with a value.
 
-A key is a number (0..65535) or a name. Its value is a text, or an integer of 32 bits signed.
+A key is an integer (0..65535) or a string. Its value is a string, or an integer of 32 bits signed.
 
     set       op u8, key, value; nothing as the value: delete
     add       op u8, key, what is added
@@ -9,7 +9,7 @@ A key is a number (0..65535) or a name. Its value is a text, or an integer of 32
 
 Keys and values are encoded in the same way. First comes one byte:
 
-    0..128       length of a text, then utf-8
+    0..128       length of a string, then utf-8
     129..253     the integers 0..124
     254          another integer, i32
     255          nothing
@@ -23,7 +23,7 @@ from raftnow.raft.message import (
     COMMITTED,
     FULL,
     MISMATCH,
-    NOT_A_NUMBER,
+    NOT_AN_INTEGER,
     OVERFLOW,
     const,
 )
@@ -42,8 +42,8 @@ _INTEGER = const(254)
 _NOTHING = const(255)
 _SMALL_MAX = const(124)
 
-NAME_MAX = const(32)
-TEXT_MAX = const(128)
+KEY_MAX_BYTES = const(32)
+STRING_MAX_BYTES = const(128)
 BYTES_MAX = const(4500)  # enough for 500 numbered keys with any integers
 _FIRST_KEYS = const(5)
 _DIGEST_MAX = const(0x3FFFFFFF)
@@ -53,7 +53,7 @@ def set_command(key: "Key", value: "Value") -> bytes:
     """The bytes of 'set `key` to `value`'.
 
     `key`: an int of 0..65535, or a name: 1 to 32 bytes in utf-8, not only digits. `value`: an int
-    of 32 bits signed, or text of at most 128 bytes. Raises ValueError, with a sentence for the
+    of 32 bits signed, or a string of at most 128 bytes. Raises ValueError, with a sentence for the
     user. So do all builders.
     """
     if value is None:
@@ -69,7 +69,7 @@ def delete_command(key: "Key") -> bytes:
 def add_command(key: "Key", delta: int) -> bytes:
     """The bytes of 'add the int `delta` to `key`'. A missing key counts as 0."""
     if type(delta) is not int:
-        raise ValueError("only a whole number can be added, not %r" % (delta,))
+        raise ValueError("only an integer can be added, not %r" % (delta,))
     return _command(ADD, key, delta)
 
 
@@ -98,25 +98,27 @@ def check_key(key: object) -> None:
     if isinstance(key, str):
         size = len(key.encode())
         # On a command line, a name of digits would be a number. CPython also knows other digits.
-        if 1 <= size <= NAME_MAX and not (key.isdigit() and size == len(key)):
+        if 1 <= size <= KEY_MAX_BYTES and not (key.isdigit() and size == len(key)):
             return
     elif type(key) is int and 0 <= key <= 0xFFFF:
         return
-    text = "a key is a number of 0 to 65535, or a name of 1 to %d bytes, not only digits: not %r"
-    raise ValueError(text % (NAME_MAX, key))
+    text = (
+        "a key is an integer of 0 to 65535, or a string of 1 to %d bytes, not only digits: not %r"
+    )
+    raise ValueError(text % (KEY_MAX_BYTES, key))
 
 
 def _packed(value: "Value | None") -> bytes:
     """The bytes of a key or a value. Raises ValueError."""
     if isinstance(value, str):
         data = value.encode()
-        if len(data) <= TEXT_MAX:
+        if len(data) <= STRING_MAX_BYTES:
             return pack("B", len(data)) + data
-        raise ValueError("a text has at most %d bytes, not %d" % (TEXT_MAX, len(data)))
+        raise ValueError("a string has at most %d bytes, not %d" % (STRING_MAX_BYTES, len(data)))
     if value is None:
         return b"\xff"
     if type(value) is not int:  # a bool is one for CPython only
-        raise ValueError("a value is a whole number or a text, not %r" % (value,))
+        raise ValueError("a value is an integer or a string, not %r" % (value,))
     if 0 <= value <= _SMALL_MAX:
         return pack("B", _ZERO + value)
     if not -1 <= value >> 31 <= 0:
@@ -143,7 +145,7 @@ def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
                 value = unpack_from("<i", data, at)[0]
                 if not 0 <= value <= _SMALL_MAX:  # small ones have to be encoded in one byte
                     return value, end
-    raise ValueError("neither a text nor an integer")
+    raise ValueError("neither a string nor an integer")
 
 
 def _is_for_all(text: str) -> bool:
@@ -187,7 +189,7 @@ class Database:
             self._put(_packed(key), key, None, 0)
 
     def get(self, key: "Key") -> "Value | None":
-        """The int or text at `key`, None if it is empty. Raises ValueError if there can be no
+        """The int or string at `key`, None if it is empty. Raises ValueError if there can be no
         such key."""
         check_key(key)
         return self.values.get(key)
@@ -215,7 +217,7 @@ class Database:
             return MISMATCH
         if op == ADD:
             if isinstance(present, str):
-                return NOT_A_NUMBER
+                return NOT_AN_INTEGER
             value += present or 0
             if not -1 <= value >> 31 <= 0:
                 return OVERFLOW

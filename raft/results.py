@@ -15,6 +15,6 @@ RESULT_TEXTS = {
     message.BAD_COMMAND: "rejected: the state machine does not know this command",
     message.OVERFLOW: "rejected: the sum does not fit into 32 bits",
     message.MISMATCH: "rejected: the key holds another value",
-    message.NOT_A_NUMBER: "rejected: the key holds a text, not a number",
+    message.NOT_AN_INTEGER: "rejected: the key holds a string, not an integer",
     message.FULL: "rejected: the database is full, delete something first",
 }

@@ -100,15 +100,15 @@ def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch,
     assert why in told and "nobody leads" not in told and code == ("watch" not in words)
 
 
-def test_a_number_that_becomes_a_text_is_explained(garden, monkeypatch):
+def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
     """After 'set light on', 'set light 0' does not switch it off: the value is then the text 0,
     which is true in a program."""
     monkeypatch.setattr(commands, "is_running", lambda path: False)
-    assert "holds a text" not in raftnow("set", "light", "on")[1]
+    assert "holds a string" not in raftnow("set", "light", "on")[1]
     code, told = raftnow("set", "light", "0")
     assert code == 0 and "for a number, delete it first" in told
     assert raftnow("delete", "light")[0] == 0
-    assert "holds a text" not in raftnow("set", "light", "0")[1]
+    assert "holds a string" not in raftnow("set", "light", "0")[1]
 
 
 ESCAPE = "\x1b]0;mine\x07\x9b2J"  # renames the window, and clears it

@@ -18,7 +18,7 @@ from binascii import unhexlify
 from raftnow.firmware.config_values import is_decimal
 from raftnow.firmware.gateway.mqtt import COMMAND_OPTIONS, STATE_OPTIONS, WANTED_MAX, MqttClient
 from raftnow.raft import message as codes
-from raftnow.raft.database import NAME_MAX, TEXT_MAX, check_key, set_command
+from raftnow.raft.database import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set_command
 from raftnow.raft.message import const
 from raftnow.raft.results import RESULT_TEXTS
 
@@ -31,7 +31,7 @@ _SAID_MAX = const(40)  # letters of a wanted value in "result"
 # One more than a broker may leave unacknowledged, so that the answer to a ping can be read.
 _QUEUE_MAX = WANTED_MAX + 1
 _MESSAGES_A_TURN = const(4)  # then the cluster's frames get their turn
-_LEVEL_MAX = 3 * NAME_MAX  # characters of a key in a topic, if each byte is escaped
+_LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
 _STALE_MAX = const(64)  # retained topics that wait to be corrected; a resync finds the others
 _RESYNC_MS = const(30_000)  # at least from one resync to the next
 _AGAIN = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
@@ -267,7 +267,7 @@ class BrokerConnection:
         """Any client of the broker can send anything here, and can add subscriptions to our
         session."""
         try:
-            text = str(data, "utf-8") if len(data) <= TEXT_MAX else None
+            text = str(data, "utf-8") if len(data) <= STRING_MAX_BYTES else None
         except ValueError:
             text = ""
         levels = topic[len(self._base) :].split("/") if topic.startswith(self._base) else []
@@ -331,7 +331,7 @@ class BrokerConnection:
         try:
             if text is None:
                 what = "too long: a key has at most %d bytes, and a value %d"
-                raise ValueError(what % (NAME_MAX, TEXT_MAX))
+                raise ValueError(what % (KEY_MAX_BYTES, STRING_MAX_BYTES))
             if not text:
                 raise ValueError("there is no text")
             key = key_of(name)
@@ -362,7 +362,7 @@ def typed(present, text):
         return int(whole)
     if present is None:
         return text
-    text = "it must be a whole number, as there is one (%d): for a text, delete it first"
+    text = "it must be an integer, as there is one (%d): for a string, delete it first"
     raise ValueError(text % present)
 
 

@@ -19,7 +19,7 @@ count only while that appointment is the latest one in the log.
 from struct import pack, unpack
 
 from raftnow.firmware import admin
-from raftnow.firmware.config_values import ConfigError, is_decimal, text, whole
+from raftnow.firmware.config_values import ConfigError, is_decimal, pop_int, pop_string
 from raftnow.firmware.metadata import GATEWAY, with_field
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
@@ -65,20 +65,20 @@ class Settings:
         if not isinstance(values, dict):
             raise ConfigError("gateway is a table")
         values = dict(values)
-        self.wifi = text(values, "wifi", 1, 32)
-        self.wifi_password = text(values, "wifi_password", 8, 63, "")
-        self.broker = text(values, "broker", 1, 63)
+        self.wifi = pop_string(values, "wifi", 1, 32)
+        self.wifi_password = pop_string(values, "wifi_password", 8, 63, "")
+        self.broker = pop_string(values, "broker", 1, 63)
         parts = self.broker.split(".")
         if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
             what = (
                 "broker is an address in numbers, like 192.168.1.5, not %r: boards look up no names"
             )
             raise ConfigError(what % self.broker)
-        self.port = whole(values, "port", 1, 65535, 1883)
+        self.port = pop_int(values, "port", 1, 65535, 1883)
         if self.port == 8883:
             raise ConfigError("port 8883 encrypts, for which boards lack the memory: use 1883")
-        self.user = text(values, "user", 1, 64, "")
-        self.password = text(values, "password", 1, 64, "")
+        self.user = pop_string(values, "user", 1, 64, "")
+        self.password = pop_string(values, "password", 1, 64, "")
         self.entities = {}
         entities = values.pop("entities", {})
         for name in entities if isinstance(entities, dict) else [entities]:

@@ -82,7 +82,7 @@ class Stream:
 class MqttClient:
     """`stream`: a Stream; `name`: the client id. If another client connects with the same one, the
     broker ends this connection, and gives the other one the messages that are not acknowledged.
-    `user`: (name, password), empty texts if there is none. `will`: (topic, text) that the broker
+    `user`: (name, password), empty strings if there is none. `will`: (topic, text) that the broker
     sends if no client of that name is connected for `gone_s`."""
 
     def __init__(self, stream, name, user, will, gone_s, now_ms):

@@ -1,4 +1,4 @@
-"""Whole numbers that survive a power cut, in the NVS of the ESP32, apart from the file system."""
+"""Integers that survive a power cut, in the NVS of the ESP32, apart from the file system."""
 
 # APP: the app that the cluster runs; GOOD_APP: the last one that ran well for a minute.
 # PATCH: the patch to the firmware, negative if it is not used; GOOD_PATCH: the last one with which

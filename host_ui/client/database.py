@@ -122,10 +122,10 @@ def _read(what, present, name, text):
     except ValueError:
         if present is None and what != "add":
             return text  # signs that look like digits: ²
-        why = "%s must be a whole number%s, not “%s”%s"
+        why = "%s must be an integer%s, not “%s”%s"
         there, mend = "", ""
         if what != "add":
-            there, mend = ", as there is one (%d)" % present, ": for a text, delete the key first"
+            there, mend = ", as there is one (%d)" % present, ": for a string, delete the key first"
         raise ValueError(why % (name, there, text, mend)) from None
 
 
@@ -153,9 +153,9 @@ def shortened(text: str, most: int = 18) -> str:
     return text if len(text) <= most else text[: most - 1] + "…"
 
 
-def whole_number(text, name):
+def read_integer(text, name):
     """The number in `text`; `name` is for the error message. Raises ValueError."""
     try:
         return int(text)
     except ValueError:
-        raise ValueError("%s must be a whole number, not “%s”" % (name, text)) from None
+        raise ValueError("%s must be an integer, not “%s”" % (name, text)) from None

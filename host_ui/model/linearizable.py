@@ -7,7 +7,7 @@ and Gong (1993) tries each operation that may have been next. As Lowe (2017) pro
 the states that it has seen. After `states_max` states, it gives up, and the key is "undecided".
 
 An operation with an indeterminate result may take effect at any time after its call, or never. One
-that was rejected had no effect. MISMATCH, OVERFLOW and NOT_A_NUMBER are answers of the state
+that was rejected had no effect. MISMATCH, OVERFLOW and NOT_AN_INTEGER are answers of the state
 machine, so they also tell something about the value.
 
 A stale read may return any older state. But until it restarts, a node never goes back to an older
@@ -41,7 +41,7 @@ from raftnow.raft.message import (
     LEASE,
     LINEARIZABLE,
     MISMATCH,
-    NOT_A_NUMBER,
+    NOT_AN_INTEGER,
     OVERFLOW,
     STALE,
 )
@@ -53,7 +53,7 @@ _CODE_WORDS = {
     INDETERMINATE: "indeterminate",
     MISMATCH: "mismatch",
     OVERFLOW: "overflow",
-    NOT_A_NUMBER: "not-a-number",
+    NOT_AN_INTEGER: "not-an-integer",
 }
 
 
@@ -198,7 +198,7 @@ def value_after(kind: str, arguments: tuple, present: object) -> tuple[object, i
     if kind == "cas":
         return (arguments[1], COMMITTED) if present == arguments[0] else (present, MISMATCH)
     if not isinstance(present, int | None):
-        return present, NOT_A_NUMBER
+        return present, NOT_AN_INTEGER
     total = (present or 0) + arguments[0]
     return (total, COMMITTED) if -(1 << 31) <= total < 1 << 31 else (present, OVERFLOW)
 

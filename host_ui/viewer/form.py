@@ -15,7 +15,7 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client import requests
-from raftnow.host_ui.client.database import Key, read_key, read_values, whole_number
+from raftnow.host_ui.client.database import Key, read_integer, read_key, read_values
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.progress import steps
@@ -51,7 +51,7 @@ class Form(QWidget):
         self.key = self._field("key", "lamp", "A number, or a name of at most 32 letters.")
         tip = "If the key has another value, nothing changes. For a missing key, type: nothing"
         self.expected = self._field("if it is", "34", tip)
-        tip = "A whole number, or a text of at most 128 letters. A number stays a number."
+        tip = "An integer, or a string of at most 128 letters. An integer stays an integer."
         self.value = self._field("value", "34", tip)
         tip = "The node that gets the change and sends it to the leader. Empty: any node."
         self.node = self._field("node", "any", tip)
@@ -146,7 +146,7 @@ class Form(QWidget):
         text = self.node.text().strip()
         if not text:
             return None
-        node = whole_number(text, "node")
+        node = read_integer(text, "node")
         requests.check_node(node)
         if node not in self._model.nodes:
             there = ", ".join(map(str, self._model.node_ids()))

@@ -220,15 +220,15 @@ def catch_up(
     absent=(1, 3),
 ):
     """Seconds until nodes that were off have all data again, and the airtime for that. `missed`:
-    the writes that they missed. `texts`: long texts in the database. `nodes`: how many were off. A
-    node that missed more than the log keeps gets a snapshot."""
+    the writes that they missed. `strings`: long strings in the database. `nodes`: how many were
+    off. A node that missed more than the log keeps gets a snapshot."""
     rows = []
-    for missed, texts in distances:
+    for missed, strings in distances:
         for count in absent:
             times_s, used_ms, snapshots = [], [], 0
             for seed in range(1, repeats + 1):
                 cluster = BenchCluster(nodes, seed=seed)
-                cluster.fill(texts)
+                cluster.fill(strings)
                 idle = _idle_share(cluster, 1000)
                 off = [me for me in cluster.world.nodes if me != cluster.world.leader()][:count]
                 for me in off:
@@ -247,7 +247,7 @@ def catch_up(
             rows.append(
                 {
                     "missed": missed,
-                    "texts": texts,
+                    "strings": strings,
                     "nodes": count,
                     "seconds": round(median(times_s), 3),
                     "airtime_ms": round(median(used_ms), 1),

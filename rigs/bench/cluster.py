@@ -5,7 +5,7 @@ from math import cos, pi, sin
 
 from raftnow.firmware.radio.airtime import FAR
 from raftnow.firmware.storage import ringstore
-from raftnow.raft.database import TEXT_MAX, set_command
+from raftnow.raft.database import STRING_MAX_BYTES, set_command
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.rates import MBITS, airtime_us
@@ -120,10 +120,10 @@ class BenchCluster:
         for me in self.world.nodes:
             self.write(me)
 
-    def fill(self, texts):
-        """Write this many texts of 128 bytes to the database."""
-        for number in range(texts):
-            self.write(self.world.leader(), set_command("text %d" % number, "x" * TEXT_MAX))
+    def fill(self, strings):
+        """Write this many strings of 128 bytes to the database."""
+        for number in range(strings):
+            self.write(self.world.leader(), set_command("text %d" % number, "x" * STRING_MAX_BYTES))
 
     def write(self, me, command=None):
         """Propose `command`, or else some change, at node `me`, until it is committed. Returns the

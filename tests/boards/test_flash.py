@@ -434,7 +434,7 @@ def test_a_setting_that_no_board_takes_is_named_before_any_gets_it(tmp_path):
     Cluster.create("garden", [], settings={"led": 99}).save(file)
     before = file.read_bytes()
     board = provision.Identity("0123456789ab", "")
-    with pytest.raises(ClusterError, match="cluster.toml: led is a whole number of"):
+    with pytest.raises(ClusterError, match="cluster.toml: led is an integer of"):
         flash.Flash(file, FakeReporter())._assign([board])
     assert file.read_bytes() == before
 

@@ -54,13 +54,13 @@ def test_a_typed_value_gets_the_type_of_the_old_one(text, present, value):
 
 @pytest.mark.parametrize("text", ["21.5", "ON", "", "1e3", "²", "0x10"])
 def test_a_number_stays_a_number(text):
-    with pytest.raises(ValueError, match=f"a whole number, as there is one .*, not “{text}”"):
+    with pytest.raises(ValueError, match=f"an integer, as there is one .*, not “{text}”"):
         read_values("set", 21, text)
 
 
 def test_add_takes_a_number_and_an_expected_value_has_the_type_of_the_old_one():
     assert read_values("add", "on", "22.0") == [22]
-    with pytest.raises(ValueError, match="value must be a whole number, not “on”"):
+    with pytest.raises(ValueError, match="value must be an integer, not “on”"):
         read_values("add", None, "on")
     assert read_values("cas", "on", "34", "35") == ["34", "35"]
     assert read_values("cas", None, "nothing", "35") == [None, 35]
@@ -71,7 +71,7 @@ def test_add_takes_a_number_and_an_expected_value_has_the_type_of_the_old_one():
 
 def test_a_wrong_key_is_explained():
     for text in ("70000", "", "k" * 33):
-        with pytest.raises(ValueError, match="a key is a number of 0 to 65535, or a name"):
+        with pytest.raises(ValueError, match="a key is an integer of 0 to 65535, or a string"):
             read_key(text)
 
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from raftnow.host_ui.client.database import CHANGES
 from raftnow.host_ui.model.linearizable import History, Operation, check
 from raftnow.raft.database import Database
-from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, NOT_A_NUMBER, STALE
+from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, NOT_AN_INTEGER, STALE
 
-CODES = {"committed": COMMITTED, "indeterminate": INDETERMINATE, "not-a-number": NOT_A_NUMBER}
+CODES = {"committed": COMMITTED, "indeterminate": INDETERMINATE, "not-an-integer": NOT_AN_INTEGER}
 
 
 def typed(text):
@@ -157,11 +157,11 @@ def test_another_history_is_rejected(name):
     assert clients >= set(named), explained(verdict)
 
 
-def test_keys_can_be_empty_or_have_a_text():
+def test_keys_can_be_empty_or_have_a_string():
     good = """
         10 20 a set "lamp" "on" committed
         30 40 b read all = "lamp"="on"
-        50 60 a add "lamp" 1 not-a-number
+        50 60 a add "lamp" 1 not-an-integer
         70 80 a cas "lamp" "on" nothing committed
         90 95 b read "lamp" = nothing
         96 97 a cas "lamp" nothing "off" committed

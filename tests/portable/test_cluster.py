@@ -103,9 +103,9 @@ def test_an_impossible_key_or_value_is_explained():
     for coroutine, text in (
         (nodes[1].set(2, 1 << 31), "32 bits"),
         (nodes[1].set("2", 1), "not only digits"),
-        (nodes[1].set("lamp", b"on"), "a whole number or a text"),
-        (nodes[1].get(-1), "a key is a number of 0 to 65535"),
-        (nodes[1].get("", STALE), "a name of 1 to 32 bytes"),
+        (nodes[1].set("lamp", b"on"), "an integer or a string"),
+        (nodes[1].get(-1), "a key is an integer of 0 to 65535"),
+        (nodes[1].get("", STALE), "a string of 1 to 32 bytes"),
     ):
         assert text in str(raises(ValueError, nodes.do, coroutine)), text
 

@@ -2,15 +2,15 @@
 
 from raftnow.raft.database import (
     BYTES_MAX,
-    NAME_MAX,
-    TEXT_MAX,
+    KEY_MAX_BYTES,
+    STRING_MAX_BYTES,
     Database,
     add_command,
     cas_command,
     delete_command,
     set_command,
 )
-from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_A_NUMBER, OVERFLOW
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_AN_INTEGER, OVERFLOW
 from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.network import holding, raises
 
@@ -41,8 +41,8 @@ def test_a_new_one_has_five_keys():
     assert machine.get(5) is None is machine.get("lamp")
 
 
-def test_numbers_and_names_hold_integers_and_texts():
-    for key in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * NAME_MAX):
+def test_numbers_and_names_hold_integers_and_strings():
+    for key in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * KEY_MAX_BYTES):
         for value in (0, -1, LOWEST, HIGHEST, 1 << 30, "", "on", "34", "für 10 €", "\U0001f4a1"):
             machine = Database()
             assert machine.apply(set_command(key, "before")) == COMMITTED
@@ -73,7 +73,7 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
     machine = holding({"text": "7"})
     assert machine.apply(add_command("n", 5)) == machine.apply(add_command("n", -8)) == COMMITTED
     assert machine.get("n") == -3
-    assert machine.apply(add_command("text", 1)) == NOT_A_NUMBER and machine.get("text") == "7"
+    assert machine.apply(add_command("text", 1)) == NOT_AN_INTEGER and machine.get("text") == "7"
     for edge, step in ((HIGHEST, 1), (LOWEST, -1)):
         machine = holding([edge - step])
         assert machine.apply(add_command(0, step)) == COMMITTED and machine.get(0) == edge
@@ -85,7 +85,7 @@ def test_cas_changes_only_what_it_expects():
     # What is applied before it may yet make it match: no reason to reject it early.
     assert machine.check(cas_command("owner", None, 4)) == COMMITTED
     assert machine.apply(cas_command("owner", None, 4)) == MISMATCH
-    assert machine.apply(cas_command("owner", "3", 4)) == MISMATCH, "a text is no number"
+    assert machine.apply(cas_command("owner", "3", 4)) == MISMATCH, "a string is not an integer"
     assert machine.get("owner") == 3
     assert machine.apply(cas_command("owner", 3, "nobody")) == COMMITTED
     assert machine.apply(cas_command("owner", "nobody", None)) == COMMITTED
@@ -93,15 +93,15 @@ def test_cas_changes_only_what_it_expects():
 
 
 def test_what_does_not_fit_is_rejected_with_a_sentence():
-    wrong = (-1, 0x10000, None, b"lamp", True, "", "k" * (NAME_MAX + 1), "é" * 17, "2", "007")
+    wrong = (-1, 0x10000, None, b"lamp", True, "", "k" * (KEY_MAX_BYTES + 1), "é" * 17, "2", "007")
     for build in (set_command, add_command, lambda key, value: cas_command(key, None, value)):
         for key in wrong:
             assert "a key is" in str(raises(ValueError, build, key, 1)), key
         for value in (HIGHEST + 1, LOWEST - 1):
             assert "32 bits" in str(raises(ValueError, build, "k", value))
         for value in (True, [1], b"on"):
-            assert "whole number" in str(raises(ValueError, build, "k", value))
-    for value in ("v" * (TEXT_MAX + 1), "é" * 65):
+            assert "integer" in str(raises(ValueError, build, "k", value))
+    for value in ("v" * (STRING_MAX_BYTES + 1), "é" * 65):
         assert "128" in str(raises(ValueError, set_command, "k", value))
     assert "delete" in str(raises(ValueError, set_command, "k", None))
     raises(ValueError, add_command, "k", "1")
@@ -113,10 +113,10 @@ def test_what_does_not_fit_is_rejected_with_a_sentence():
 
 
 def test_the_longest_command_fits_into_every_frame():
-    name, text = "k" * NAME_MAX, "v" * TEXT_MAX
+    name, text = "k" * KEY_MAX_BYTES, "v" * STRING_MAX_BYTES
     assert len(set_command(name, text)) <= len(cas_command(name, 1, text)) <= COMMAND_MAX
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
-    # The longest cas of two texts: op, name "k", and two lengths.
+    # The longest cas of two strings: op, name "k", and two lengths.
     space = COMMAND_MAX - 3 - 2
     assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
     raises(ValueError, cas_command, "k", "e" * (space - 60), "v" * 61)

@@ -310,7 +310,7 @@ def test_what_nobody_can_mean_is_rejected_and_harms_nobody():
         house.want(key, text)
     house.until(lambda: len([1 for topic, _ in house.broker.said if "result" in topic]) >= 5)
     answers = [text for topic, text in house.broker.said if topic == "raftnow/demo/result"]
-    assert "1 to 22.5: it must be a whole number" in answers[0]
+    assert "1 to 22.5: it must be an integer" in answers[0]
     assert not house[house.named()].driver.machine.values[1]
 
 

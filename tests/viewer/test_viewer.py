@@ -125,11 +125,11 @@ def test_add_compare_and_what_the_nodes_reject(window, qtbot):
 @pytest.mark.parametrize(
     "node, index, value, field, words",
     [
-        ("x", "0", "1", "node", "node must be a whole number"),
+        ("x", "0", "1", "node", "node must be an integer"),
         ("300", "0", "1", "node", "node 300 is outside 1..223"),
         ("9", "0", "1", "node", "node 9 has not been heard, only 1, 2, 3, 4, 5"),
         ("1", "", "1", "key", "key is missing"),
-        ("1", "70000", "1", "key", "a number of 0 to 65535"),
+        ("1", "70000", "1", "key", "an integer of 0 to 65535"),
         ("1", "0", "4000000000", "value", "does not fit into 32 bits"),
     ],
 )
@@ -140,7 +140,7 @@ def test_the_form_explains_what_is_wrong(window, node, index, value, field, word
     assert getattr(window.form, field).property("wrong") and window.form.key.text() == index
 
 
-def test_names_texts_and_a_full_database(open_window, qtbot):
+def test_names_strings_and_a_full_database(open_window, qtbot):
     with DemoCluster(bytes_max=100, threaded=True) as cluster:
         one = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
@@ -154,8 +154,8 @@ def test_names_texts_and_a_full_database(open_window, qtbot):
         assert "committed" in do(one, qtbot, "delete", "lamp")
         one.form.what.setCurrentText("set")
         for key, value, wrong, words in (
-            ("k" * 33, 1, one.form.key, "a name of 1 to 32 bytes"),
-            ("guests", "two", one.form.value, "must be a whole number, as there is one (2)"),
+            ("k" * 33, 1, one.form.key, "a string of 1 to 32 bytes"),
+            ("guests", "two", one.form.value, "must be an integer, as there is one (2)"),
         ):
             fill(one, 3, key, value)
             one.form.submit()

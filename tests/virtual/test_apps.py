@@ -185,7 +185,7 @@ def test_an_app_that_raises_is_started_again():
         for node in running.cluster.nodes:
             console = running.wait_for(node, "started again in 2 s")
             assert 'File "app.py", line 2, in main' in console
-            assert "app.py line 2: ValueError: a key is a number of 0 to 65535" in console
+            assert "app.py line 2: ValueError: a key is an integer of 0 to 65535" in console
         assert re.search(r'File "raftnow/firmware/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1

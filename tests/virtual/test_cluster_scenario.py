@@ -195,7 +195,7 @@ def test_the_command_line(demo, link, tmp_path):
     raftnow("set 2 31 --if 30")
     assert "holds another value" in raftnow("set 2 32 --if 30", 1)
     assert '"values": {"0": 0, "1": 0, "2": 31,' in raftnow("get --node 4 --json")
-    assert "whole number" in raftnow("set 2 ON", 1)
+    assert "integer" in raftnow("set 2 ON", 1)
     victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(WAIT_S))
     assert raftnow("transfer %d" % victim) == "node %d leads\n" % victim
     nodes = json.loads(raftnow("status --json"))["nodes"]

@@ -149,7 +149,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
         (b"\xff\xff", ""),
         ("[" * 9999, ""),
         ('{"role": "king"}', "role is "),
-        ({"channel": 77}, "channel is a whole number of 1 to 13, not 77"),
+        ({"channel": 77}, "channel is an integer of 1 to 13, not 77"),
         ({"led": 36}, "led is 36: pin can only be input"),
     ],
 )

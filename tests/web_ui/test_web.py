@@ -64,7 +64,7 @@ def test_a_change_is_made_and_a_wrong_one_is_explained():
         view_state = await until(screen, lambda view_state: view_state["notices"])
         while view_state["notices"][0][0] == "good":
             view_state = await until(screen, lambda view_state: view_state["notices"])
-        assert "whole number" in view_state["notices"][0][1]
+        assert "integer" in view_state["notices"][0][1]
         await screen.send_json(["fault", "mute 1"])
         view_state = await until(screen, lambda view_state: view_state["notices"])
         assert "only simulated nodes" in view_state["notices"][0][1]

@@ -2,7 +2,7 @@
 
     {"cluster": name, "taken": UTC, "applied_index": log index, "values": {key: value}}
 
-A value is a number or a text. People may edit a backup.
+A value is an integer or a string. People may edit a backup.
 """
 
 import json

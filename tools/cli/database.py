@@ -21,9 +21,9 @@ SHOWN = 10  # 'restore' shows at most so many changes
 
 Key = Annotated[str, typer.Argument(help="The name or number of the key.")]
 Value = Annotated[
-    str, typer.Argument(help="A whole number or a text, of the same kind as the old value.")
+    str, typer.Argument(help="An integer or a string, of the same kind as the old value.")
 ]
-Delta = Annotated[str, typer.Argument(help="A whole number, which may be negative.")]
+Delta = Annotated[str, typer.Argument(help="An integer, which may be negative.")]
 NUMBERS = {"ignore_unknown_options": True}  # so -4 is a value and not an option
 
 
@@ -111,7 +111,7 @@ def change(cluster, what, key, *texts):
         try:
             key = read_key(key)
             values = []
-            if texts:  # the present value decides whether they are numbers or texts
+            if texts:  # the present value decides whether they are integers or strings
                 reading = link.read(link.wait_leader(ANSWER_S), ANSWER_S, STALE)
                 database = reading.values_as(dict)
                 if database is None:
@@ -122,7 +122,9 @@ def change(cluster, what, key, *texts):
             fail(error)
     echo(command.text)
     if values and isinstance(values[-1], str) and texts[-1].lstrip("+-").isdigit():
-        text = "%s holds a text, so the new value is a text, too: for a number, delete it first"
+        text = (
+            "%s holds a string, so the new value is a string, too: for an integer, delete it first"
+        )
         progress(text % key_text(key))
     raise typer.Exit(0 if command.state == "committed" else 1)
 

@@ -4,8 +4,8 @@ Most of them have a value that no other has, so that each can be recognised wher
 """
 
 from raftnow.raft.database import (
-    NAME_MAX,
-    TEXT_MAX,
+    KEY_MAX_BYTES,
+    STRING_MAX_BYTES,
     add_command,
     cas_command,
     delete_command,
@@ -17,7 +17,7 @@ class Workload:
     """Random commands for the Database `machine`. If that is small, they use few keys."""
 
     def __init__(self, machine):
-        self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * NAME_MAX]
+        self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * KEY_MAX_BYTES]
         self._keys += ["name %d" % n for n in range(machine.bytes_max // 100)]
 
     def command(self, random, value):
@@ -37,7 +37,8 @@ class Workload:
         if kind < 0.95:
             return add_command(key, 0x7FFFFFFF - value)  # a second one overflows
         if kind < 0.99:
-            return set_command(key, ("%d " % value * TEXT_MAX)[:TEXT_MAX])  # fills the database
+            # fills the database
+            return set_command(key, ("%d " % value * STRING_MAX_BYTES)[:STRING_MAX_BYTES])
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
     def sure_command(self, value):

@@ -1,4 +1,4 @@
-"""`esp32`: partitions of the flash image, and whole numbers in NVS.
+"""`esp32`: partitions of the flash image, and integers in NVS.
 
 As in ESP-IDF, a number is in flash as soon as it is set, even before commit().
 """
