@@ -134,7 +134,7 @@ class Collector:
         known = self._nonce_for(requester, now_ms), self._nonce_for(requester, now_ms - _NONCE_MS)
         if nonce not in known:
             self._prove(requester, now_ms)
-        elif not self._authenticator.has_signed(datagram, end):
+        elif not self._authenticator.verify(datagram, end):
             self._tell(protocol.rejected(protocol.WRONG_SECRET), address)
         else:
             subscriber = self._find(name) or requester

@@ -49,7 +49,7 @@ def run(config):
     while True:
         now_ms = supervisor.clock.now_ms()
         if wifi is not None:
-            wifi.tend(now_ms)
+            wifi.poll(now_ms)
         wait_ms = collector.step(now_ms)
         watchdog.check(now_ms + wait_ms, now_ms)
         failure = radio_check.failure(now_ms)

@@ -133,7 +133,7 @@ def read_welcome(signer, name, datagram):
     """(number, ticks_ms, channel, nonce), or None if it is no WELCOME for `name`."""
     if len(datagram) != _WELCOME_SIZE or datagram[HEAD_SIZE:][:NAME_SIZE] != name:
         return None
-    if not signer.has_signed(memoryview(datagram), _WELCOME_SIZE - TAG_SIZE):
+    if not signer.verify(memoryview(datagram), _WELCOME_SIZE - TAG_SIZE):
         return None
     nonce = bytes(datagram[-TAG_SIZE - NONCE_SIZE : -TAG_SIZE])
     return unpack_from(_WELCOME, datagram, HEAD_SIZE + NAME_SIZE) + (nonce,)  # noqa: RUF005

@@ -5,7 +5,7 @@ import network
 
 from raftnow.raft.message import const
 
-_TEND_MS = const(500)
+_POLL_MS = const(500)
 _SAY_MS = const(10_000)
 
 
@@ -38,7 +38,7 @@ class AccessPoint:
             wlan.config(ssid=settings.ssid, security=network.AUTH_OPEN)
         self._radio.tune(channel)
 
-    def tend(self, now_ms):
+    def poll(self, now_ms):
         """Nothing to do."""
 
 
@@ -56,11 +56,11 @@ class Station:
         self._due_ms = 0
         self._say_ms = 0
 
-    def tend(self, now_ms):
+    def poll(self, now_ms):
         """Notice a new connection or channel. The Wi-Fi driver reconnects by itself."""
         if now_ms < self._due_ms:
             return
-        self._due_ms = now_ms + _TEND_MS
+        self._due_ms = now_ms + _POLL_MS
         is_in = self._wlan.isconnected()
         if is_in:
             if not self._was_in:

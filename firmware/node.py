@@ -7,7 +7,7 @@ import time
 import esp32
 
 from raftnow.firmware.health import supervisor
-from raftnow.firmware.health.housekeeping import Garbage, RadioCheck
+from raftnow.firmware.health.housekeeping import IdleGc, RadioCheck
 from raftnow.firmware.membership.recovery import MustRejoin
 from raftnow.raft.message import NOBODY, const
 
@@ -32,7 +32,7 @@ class Node:
         self._poller.register(radio.espnow, select.POLLIN)
         if driver.gateway is not None:
             gc.threshold(_GARBAGE_MAX)
-        self._garbage = Garbage(gc.collect, _free)
+        self._garbage = IdleGc(gc.collect, _free)
         self._is_quiet = driver.is_quiet
         self._radio_check = RadioCheck(radio)
 

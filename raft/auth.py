@@ -70,7 +70,7 @@ class Authenticator:
         """Write the tag of view[:end], 8 bytes, behind it."""
         view[end : end + _TAG_SIZE] = self.digest(view[:end])[:_TAG_SIZE]
 
-    def has_signed(self, view: memoryview, end: int) -> bool:
+    def verify(self, view: memoryview, end: int) -> bool:
         """True if view[:end] has its tag behind it. That takes as long for a wrong one."""
         tag = self.digest(view[:end])
         wrong = 0
@@ -180,7 +180,7 @@ class SecretRing:
         wrong."""
         view = memoryview(frame)
         seal = self._seal_for(frame[1], secret_number)
-        if not seal.authenticator.has_signed(view, end):
+        if not seal.authenticator.verify(view, end):
             return None
         self._clear_view[:end] = view[:end]
         seal.decrypt(view, self._clear_view, end)

@@ -146,7 +146,7 @@ class Storage(Protocol):
         """Return only when all earlier writes are durable. Then `Raft.saved` may be called."""
         ...
 
-    def is_crowded(self) -> bool:
+    def needs_compaction(self) -> bool:
         """Tell whether space must be reclaimed.
 
         Returns:

@@ -149,10 +149,10 @@ class JournalUser:
             self._take_snapshot()
             return
         else:
-            self._journal.store.tend()
+            self._journal.store.background_erase()
             return
         self._sync()
-        if self._journal.is_crowded():
+        if self._journal.needs_compaction():
             self._rewrite()
 
     def _sync(self):

@@ -36,7 +36,7 @@ _TRIAL_MS = const(30_000)  # a client waits longer than this for a node to come 
 class AppManager:
     """App and patch of one node. `replica`: a firmware.replica.Replica; `status`: a
     firmware.status.Status; `files`: a firmware.storage.files.Files; `numbers`: a
-    firmware.storage.nvs.Numbers; `restart(why)`: reset the chip.
+    firmware.storage.nvs.NvsIntegers; `restart(why)`: reset the chip.
 
     `runs`: number of the app that this node has to run, 0 if the cluster has given it none.
     """

@@ -356,10 +356,10 @@ def typed(present, text):
     empty key, digits become a number. Raises ValueError."""
     if isinstance(present, str):
         return text
-    whole, _, rest = text.strip().partition(".")
-    digits = whole[1:] if whole[:1] in ("-", "+") else whole
+    pop_int, _, rest = text.strip().partition(".")
+    digits = pop_int[1:] if pop_int[:1] in ("-", "+") else pop_int
     if is_decimal(digits) and not rest.strip("0"):
-        return int(whole)
+        return int(pop_int)
     if present is None:
         return text
     text = "it must be an integer, as there is one (%d): for a string, delete it first"

@@ -35,7 +35,7 @@ class Router:
     def leave(self, channel):
         """Leave the network, and go back to `channel` of the cluster."""
         self._wlan.disconnect()
-        self._radio.come_back(channel)
+        self._radio.return_to(channel)
 
     def connect(self, host, port):
         """A Stream to the broker."""

@@ -12,7 +12,7 @@ OLD_LOG = "crash.old"
 LOG_MAX = 4096  # bytes in each file
 _ENTRY_MAX = 1500  # bytes: the traceback of a deep recursion repeats itself
 
-MANY = 3  # after this many crashes in a row, the board stays at the prompt
+CRASHES_MAX = 3  # after this many crashes in a row, the board stays at the prompt
 
 CAUSES = ("unknown", "power on", "reset", "watchdog", "deep sleep", "soft reset")
 _RESET = 2
@@ -20,7 +20,7 @@ _WATCHDOG = 3
 
 
 class Crashes:
-    """Counts starts and crashes in `numbers`, a firmware.storage.nvs.Numbers. If that is None,
+    """Counts starts and crashes in `numbers`, a firmware.storage.nvs.NvsIntegers. If that is None,
     nothing is counted."""
 
     def __init__(self, numbers):
@@ -50,7 +50,7 @@ class Crashes:
         """The firmware runs well: count crashes from 0 again."""
         self.set("crashes", 0)
 
-    def unseen(self, cause):
+    def count_unlogged(self, cause):
         """Call this first at boot: counts a crash that the firmware could not log itself. Returns
         what happened, None if there was none. `cause`: of machine.reset_cause()."""
         self._was_reset = cause in (_RESET, _WATCHDOG)
@@ -65,18 +65,18 @@ class Crashes:
         self.ended()
         return None
 
-    def in_a_row(self):
+    def consecutive(self):
         """Crashes since the firmware last ran well."""
         return self.get("crashes")
 
     def is_last_try(self) -> bool:
         """True if one more crash would leave the board at the prompt. If NVS is full, so that
         crashes cannot be counted, that is assumed after any reset."""
-        return self.in_a_row() >= MANY - 1 or (self._was_reset and not self._can_count)
+        return self.consecutive() >= CRASHES_MAX - 1 or (self._was_reset and not self._can_count)
 
-    def are_many(self):
-        """True after MANY crashes in a row, but only once: the next boot tries again."""
-        if self.in_a_row() < MANY:
+    def limit_reached(self):
+        """True after CRASHES_MAX crashes in a row, but only once: the next boot tries again."""
+        if self.consecutive() < CRASHES_MAX:
             return False
         self.forget()
         return True

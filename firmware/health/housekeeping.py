@@ -63,7 +63,7 @@ class RadioCheck:
         return None
 
 
-class Garbage:
+class IdleGc:
     """Collects garbage in quiet moments, so that this seldom delays an answer. If the heap is full
     earlier, MicroPython collects by itself.
 

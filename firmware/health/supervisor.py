@@ -36,18 +36,18 @@ clock = Clock()
 def needs_safe_mode():
     """True if the board has to stay at the prompt. Prints and logs why. boot.py calls this."""
     why = None
-    lost = get_crashes().unseen(machine.reset_cause())
+    lost = get_crashes().count_unlogged(machine.reset_cause())
     if lost:
         _log(lost)
     if _is_held(button()):
         why = "the BOOT button is held"
-    elif get_crashes().are_many():
+    elif get_crashes().limit_reached():
         patch = get_crashes().get(nvs.PATCH)
         if patch > 0:
             get_crashes().set(nvs.PATCH, -patch)
-            _log("%d crashes in a row: from now on without patch %d" % (crashes.MANY, patch))
+            _log("%d crashes in a row: from now on without patch %d" % (crashes.CRASHES_MAX, patch))
         else:
-            why = "%d crashes in a row" % crashes.MANY
+            why = "%d crashes in a row" % crashes.CRASHES_MAX
     if why:
         why = "safe mode: " + why
         _log(why)
@@ -146,7 +146,7 @@ def get_crashes() -> crashes.Crashes:
     global _crashes
     if _crashes is None:
         try:
-            numbers = nvs.Numbers()
+            numbers = nvs.NvsIntegers()
         except OSError as error:
             print("raftnow: crashes are not counted:", error)
             numbers = None

@@ -9,20 +9,20 @@ from binascii import crc32
 
 import network
 
-from raftnow.firmware.storage.nvs import Numbers
+from raftnow.firmware.storage.nvs import NvsIntegers
 
 _JOINED = "joined"
 _CHANNEL = "channel"
 
 
 class Identity:
-    """`chip`: 30 bits of the chip's id; `numbers`: a firmware.storage.nvs.Numbers."""
+    """`chip`: 30 bits of the chip's id; `numbers`: a firmware.storage.nvs.NvsIntegers."""
 
     def __init__(self):
         # Not machine.unique_id(): a batch of ESP32-C6 or C5 shares one (esp-idf #18062).
         mac = network.WLAN(network.STA_IF).config("mac")
         self.chip = crc32(mac) & 0x3FFFFFFF
-        self.numbers = Numbers()
+        self.numbers = NvsIntegers()
 
     def has_joined(self):
         """True if a journal was begun on this chip."""

@@ -16,7 +16,7 @@ _MARK = "key"
 
 class RotatingSecretRing(SecretRing):
     """The secrets of `config`, a firmware.config.Config with a `next_secret`. `numbers`: a
-    firmware.storage.nvs.Numbers, where this node saves that it has changed its secret."""
+    firmware.storage.nvs.NvsIntegers, where this node saves that it has changed its secret."""
 
     def __init__(self, config, numbers):
         super().__init__(config.secret, config.secret_number)

@@ -31,7 +31,7 @@ class Airtime:
         """A frame of `length` bytes was sent or heard."""
         self._credit_us -= airtime_us(length, self._rate)
 
-    def has_plenty(self):
+    def has_headroom(self):
         """True if more than half of a burst is left. Then frames need not be counted exactly."""
         return self._credit_us > self._most_us // 2
 

@@ -40,7 +40,7 @@ _REPORT_EVERY_MS = const(200)
 _REPORT_MS = const(5000)  # the leader that could not be told by then may have changed
 _PAUSE_MS = const(10_000)  # between two moves: two collectors could call the cluster back and forth
 _ANSWER_MS = const(20)  # other nodes than the leader answer within this time, if nobody else did
-_REST_MS = const(40)  # between two answers: limits what a recorded DISCOVER costs in airtime
+_ANSWER_GAP_MS = const(40)  # between two answers: limits what a recorded DISCOVER costs in airtime
 _LATE_MS = const(300)
 
 
@@ -236,7 +236,7 @@ class Channels:
     def _on_discover(self, message, now_ms):
         if self._visits or self._asked is not None:
             return
-        if now_ms < self._answer_ms + _REST_MS:
+        if now_ms < self._answer_ms + _ANSWER_GAP_MS:
             return
         raft = self._raft
         self._asked = echo(message)

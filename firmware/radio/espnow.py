@@ -107,7 +107,7 @@ class Radio:
         self._start()
         return True
 
-    def come_back(self, channel):
+    def return_to(self, channel):
         """Return to the cluster's `channel`, after Wi-Fi has looked for a router or left it."""
         try:
             self._wlan.config(channel=channel)

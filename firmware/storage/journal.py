@@ -135,7 +135,7 @@ class Journal:
     def reset(self, member, incarnation, chip):
         """Replace everything by an empty journal with a new identity; returns when that is
         durable."""
-        self.store.give_up()
+        self.store.discard()
         self._begin()
         self.identity(member, incarnation, chip)
         self.epoch(1)
@@ -147,9 +147,9 @@ class Journal:
         for offset in range(0, max(len(snapshot.image), 1), _PIECE):
             self._piece(snapshot, offset)
 
-    def is_crowded(self):
+    def needs_compaction(self):
         """True if it is time to `rewrite` the journal, with or without a new snapshot."""
-        return self._identity is not None and self.store.is_crowded()
+        return self._identity is not None and self.store.needs_compaction()
 
     def rewrite(self, term, vote, snapshot, log):
         """Replace everything by `snapshot` (none if its index is 0) and the later entries of `log`;

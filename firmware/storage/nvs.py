@@ -6,7 +6,7 @@
 APP, GOOD_APP, PATCH, GOOD_PATCH = "program", "good program", "patch", "good patch"
 
 
-class Numbers:
+class NvsIntegers:
     """Numbers by name, of at most 15 characters. Raises OSError if NVS cannot be opened."""
 
     def __init__(self):

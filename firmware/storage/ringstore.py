@@ -89,7 +89,7 @@ class RingStore(Store):
         self._pos = 0  # where in `_buffer` the next read begins
         self._end = 0  # where in `_buffer` the records end, and only blank bytes follow
 
-    def erases_owed(self):
+    def erases_incurred(self):
         return self._opened
 
     def lifetime_erases(self):
@@ -316,13 +316,13 @@ class RingStore(Store):
             if self._uses[sector] == _TAKEN and sector not in self._chain:
                 self._use(sector, _DIRTY)
 
-    def give_up(self):
+    def discard(self):
         """The old state need not survive a power cut any more: its sectors may be erased before a
         new one is complete."""
         for sector in self._chain:
             self._use(sector, _DIRTY)
 
-    def is_crowded(self):
+    def needs_compaction(self):
         """True if the state would take much less space if it was rewritten."""
         most = min(_GROWS_MAX, (self.sectors - self.bad) // 4)
         return len(self._chain) - self._length_at_rewrite >= most
@@ -368,19 +368,20 @@ class RingStore(Store):
 
     # In quiet moments.
 
-    def tend(self):
+    def background_erase(self):
         """Erase one sector, if any is dirty. The node is deaf meanwhile."""
         if self.dirty:
             self._erase(self._next(_DIRTY))
 
-    def needs_rest(self):
-        """True if one of the next writes may have to wait for an erase, unless `tend` is called."""
+    def needs_erase(self):
+        """True if one of the next writes may have to wait for an erase, unless `background_erase`
+        is called."""
         return self.ready < _RESERVE and self.dirty > 0
 
     def _erase_ahead(self):
         """At boot, nobody waits for this node yet."""
         while self.ready < _AHEAD_AT_BOOT and self.dirty:
-            self.tend()
+            self.background_erase()
 
     def _next(self, use):
         """The next sector around the ring that is used for `use`. So all sectors wear alike."""

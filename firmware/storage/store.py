@@ -66,14 +66,14 @@ class Store:
         """Erases of all sectors since they were new, as far as this store knows."""
         return self.erases
 
-    def erases_owed(self):
+    def erases_incurred(self):
         """Erases that the writes since boot cost, now or later."""
         return self.erases
 
     def years(self, uptime_s):
         """How long the flash lasts at the rate of the last `uptime_s` seconds; None: unknown, or
         more than 1000."""
-        erases = self.erases_owed()
+        erases = self.erases_incurred()
         if erases < _ERASES_MIN or not uptime_s:
             return None
         years = _ENDURANCE * self.sectors * uptime_s // erases // _YEAR_S

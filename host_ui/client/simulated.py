@@ -46,7 +46,7 @@ class State(NamedTuple):
         end = len(datagram) - TAG_SIZE
         if datagram[protocol.HEAD_SIZE :][: len(name)] != name or end < protocol.CONTENT_AT:
             return None
-        if not signer.has_signed(memoryview(datagram), end):
+        if not signer.verify(memoryview(datagram), end):
             return None
         try:
             ms, speed, nodes = json.loads(datagram[protocol.CONTENT_AT : end])

@@ -43,12 +43,12 @@ async def main(cluster):
 
 
 class Profile(NamedTuple):
-    """`command(n)`: the bytes of the nth write. `app`: an app on the nodes. `is_crowded`: the
+    """`command(n)`: the bytes of the nth write. `app`: an app on the nodes. `needs_compaction`: the
     log and all sessions are full."""
 
     command: Callable[[int], bytes]
     app: str = ""
-    is_crowded: bool = False
+    needs_compaction: bool = False
 
 
 def _text_command(n):
@@ -59,7 +59,7 @@ _FULL = Profile(_text_command, _APP)
 PROFILES = {
     "basic": Profile(lambda n: set_command(n % 5, n)),
     "full": _FULL,
-    "crowded": _FULL._replace(is_crowded=True),
+    "crowded": _FULL._replace(needs_compaction=True),
 }
 
 
@@ -128,7 +128,7 @@ class Simulation:
             world.run(_APART_MS)
         if is_short:
             return
-        if profile.is_crowded:
+        if profile.needs_compaction:
             self._crowd()
         self._phase("window")
         settings = world.nodes[leader].config.settings

@@ -264,7 +264,7 @@ def _rest(store):
     """Erase flash sectors. In the simulator, the loop did that in quiet moments, which are not in
     the trace. Without erased sectors, a leader would transfer leadership."""
     while store.dirty and store.ready < _READY:
-        store.tend()
+        store.background_erase()
 
 
 def end(node):

@@ -3,7 +3,7 @@
 import os
 
 from raftnow.firmware.health import crashes
-from raftnow.firmware.health.crashes import LOG, LOG_MAX, MANY, OLD_LOG, Crashes
+from raftnow.firmware.health.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
 from raftnow.tools.sim.memory_store import MemoryNumbers
 from tests.portable.folder import TemporaryFolder
 
@@ -18,8 +18,8 @@ def read(path=LOG):
 def boot(numbers, cause):
     """Start a node; returns (the crash that it could not log, True if it stays at the prompt)."""
     node = Crashes(numbers)
-    crash = node.unseen(cause)
-    stops = node.are_many()
+    crash = node.count_unlogged(cause)
+    stops = node.limit_reached()
     if not stops:
         node.began()
     return crash, stops
@@ -28,18 +28,18 @@ def boot(numbers, cause):
 def test_several_crashes_in_a_row_stop_the_node_only_once():
     numbers = MemoryNumbers()
     assert boot(numbers, POWER_ON) == (None, False)
-    for n in range(1, MANY):
+    for n in range(1, CRASHES_MAX):
         assert Crashes(numbers).crashed()
         assert boot(numbers, RESET) == (None, False), n
     Crashes(numbers).crashed()
     assert boot(numbers, RESET) == (None, True)
     assert boot(numbers, RESET) == (None, False)
-    assert Crashes(numbers).starts() == MANY + 1
+    assert Crashes(numbers).starts() == CRASHES_MAX + 1
 
 
 def test_a_node_that_runs_well_forgets_earlier_crashes():
     numbers = MemoryNumbers()
-    for _ in range(3 * MANY):
+    for _ in range(3 * CRASHES_MAX):
         boot(numbers, POWER_ON)
         Crashes(numbers).crashed()
         assert boot(numbers, RESET) == (None, False)
@@ -50,7 +50,7 @@ def test_power_cuts_and_restarts_by_a_person_are_not_crashes():
     numbers = MemoryNumbers()
     for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
         assert boot(numbers, cause) == (None, False)
-    for _ in range(2 * MANY):
+    for _ in range(2 * CRASHES_MAX):
         Crashes(numbers).ended()
         assert boot(numbers, RESET) == (None, False)
 
@@ -72,7 +72,7 @@ def test_if_nvs_is_full_nothing_is_counted():
     for node in (Crashes(numbers), Crashes(None)):
         node.began()
         assert not node.crashed()
-        assert node.unseen(WATCHDOG) is None and not node.are_many()
+        assert node.count_unlogged(WATCHDOG) is None and not node.limit_reached()
 
 
 def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
@@ -83,7 +83,7 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
             if is_full:
                 numbers.set = lambda name, value: False
             node = Crashes(numbers)
-            node.unseen(cause)
+            node.count_unlogged(cause)
             node.began()
             assert node.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
 

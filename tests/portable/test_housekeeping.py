@@ -1,7 +1,7 @@
 """The watchdog is fed while the loop works, a node with a broken radio restarts, and garbage is
 collected when nobody waits."""
 
-from raftnow.firmware.health.housekeeping import HEALTHY_MS, Garbage, RadioCheck, Watchdog
+from raftnow.firmware.health.housekeeping import HEALTHY_MS, IdleGc, RadioCheck, Watchdog
 
 
 class Hardware:
@@ -92,7 +92,7 @@ class Heap:
 
 def test_garbage_is_collected_in_quiet_moments_before_the_heap_is_full():
     heap = Heap(120_000)
-    garbage = Garbage(heap.collect, heap.free)
+    garbage = IdleGc(heap.collect, heap.free)
     least = heap.left
     for received in range(1, 10_000):
         heap.left -= 1200
@@ -104,10 +104,10 @@ def test_garbage_is_collected_in_quiet_moments_before_the_heap_is_full():
 
 def test_no_garbage_is_collected_while_somebody_waits_or_if_there_is_little():
     heap = Heap(120_000)
-    garbage = Garbage(heap.collect, heap.free)
+    garbage = IdleGc(heap.collect, heap.free)
     for received in range(1000):
         garbage.collect_if_quiet(received, lambda: False)
-    garbage = Garbage(heap.collect, heap.free)
+    garbage = IdleGc(heap.collect, heap.free)
     for _ in range(1000):
         garbage.collect_if_quiet(0, lambda: True)
     assert heap.collections == 2, "one at the start of each"

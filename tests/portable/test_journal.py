@@ -156,9 +156,9 @@ def test_a_journal_that_has_grown_asks_for_a_rewrite():
         for term in range(1, 4000):
             journal.hard_state(term, 1)
             journal.sync()
-            if journal.is_crowded():
+            if journal.needs_compaction():
                 journal.rewrite(term, 1, Snapshot(0, 0, b""), Log())
-                assert not journal.is_crowded()
+                assert not journal.needs_compaction()
         assert recovered(backend).term == 3999, backend.name
 
 

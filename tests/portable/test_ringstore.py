@@ -39,7 +39,7 @@ def fill(journal, terms, every=0):
         journal.sync()
         if every and term % every == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
-            journal.store.tend()
+            journal.store.background_erase()
 
 
 def filled(end):
@@ -137,7 +137,7 @@ def test_sectors_wear_alike_and_are_counted():
         journal.sync()
         if term % 150 == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
-        journal.store.tend()
+        journal.store.background_erase()
     store = journal.store
     assert store.forced == 0
     assert max(store._erases) - min(store._erases) <= 1
@@ -148,7 +148,7 @@ def test_sectors_wear_alike_and_are_counted():
     again.find()
     assert sum(again._erases) == store.erases
     # Erases ahead at the first start do not count for the rate.
-    owed = store.erases_owed()
+    owed = store.erases_incurred()
     assert store.erases - 8 <= owed <= store.erases
     assert store.years(3600) == 100_000 * 8 * 3600 // owed // 31_536_000
 
@@ -157,11 +157,11 @@ def test_the_store_asks_for_a_rest_before_a_write_has_to_wait():
     chip, journal = begun()
     waits = 0
     for term in range(1, 2000):
-        rests = journal.store.needs_rest()
+        rests = journal.store.needs_erase()
         before = journal.store.forced
         journal.hard_state(term, 1)
         journal.sync()
-        if journal.is_crowded():
+        if journal.needs_compaction():
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
         if journal.store.forced > before:
             waits += 1
@@ -310,12 +310,12 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     journal, _ = opened(chip)
     journal.identity(3, 2, 77)
     while journal.store.dirty:
-        journal.store.tend()
+        journal.store.background_erase()
     fill(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     chip.cut_at = 1_000_000
     for _ in range(8):
-        raises(PowerCut, journal.store.tend)
+        raises(PowerCut, journal.store.background_erase)
         chip.cut_at = 0
         journal, found = opened(chip)
         assert found.term == 400
@@ -406,7 +406,7 @@ def test_an_undecided_bit_is_decided_at_the_next_start():
             chip = flash()
             journal, _ = opened(chip)
             while journal.store.dirty:
-                journal.store.tend()
+                journal.store.background_erase()
             fill(journal, range(1, 250))
             first, newest = journal.store._chain
             at = newest * SECTOR + 12

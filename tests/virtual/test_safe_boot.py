@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from raftnow.firmware.health.crashes import LOG, MANY, OLD_LOG
+from raftnow.firmware.health.crashes import CRASHES_MAX, LOG, OLD_LOG
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.tools.build import ROOT, compiled, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
@@ -100,12 +100,15 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     add(boards, planted)
     boards.start("board")
     console = prompt(boards)
-    assert boards.boots("board") == MANY + 1
-    assert console.count(why) >= MANY and "safe mode: %d crashes in a row" % MANY in console
+    assert boards.boots("board") == CRASHES_MAX + 1
+    assert (
+        console.count(why) >= CRASHES_MAX
+        and "safe mode: %d crashes in a row" % CRASHES_MAX in console
+    )
     assert "raftnow logs" in console
     entries = log(boards)
-    assert entries.count(why) >= MANY
-    for n, cause in enumerate(["power on"] + ["reset"] * (MANY - 1), 1):
+    assert entries.count(why) >= CRASHES_MAX
+    for n, cause in enumerate(["power on"] + ["reset"] * (CRASHES_MAX - 1), 1):
         assert "start %d, " % n in entries and "after %s: " % cause in entries
     mended(boards)
 
@@ -115,11 +118,11 @@ def test_restarts_have_a_pause_and_after_safe_mode_a_reset_tries_again(boards):
     began = time.monotonic()
     boards.start("board")
     begin = len(prompt(boards))
-    assert time.monotonic() - began > MANY * 1.0
+    assert time.monotonic() - began > CRASHES_MAX * 1.0
     boards.type("board", "import machine; machine.reset()\n")
     console = prompt(boards, begin + len(PROMPT))
-    assert console.count("ZeroDivisionError") == MANY
-    assert boards.boots("board") == 2 * (MANY + 1)
+    assert console.count("ZeroDivisionError") == CRASHES_MAX
+    assert boards.boots("board") == 2 * (CRASHES_MAX + 1)
 
 
 @pytest.mark.parametrize(
@@ -179,10 +182,10 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     boards.write_files("board", start_files(), ["/main.py"])
     boards.start("board")
     console = prompt(boards, begin)
-    assert console.count("ZeroDivisionError") == MANY and "safe mode: 3 crashes" in console
+    assert console.count("ZeroDivisionError") == CRASHES_MAX and "safe mode: 3 crashes" in console
     assert ("could not write" in console) != is_log_there
     if is_log_there:
-        assert log(boards).count("ZeroDivisionError(") == MANY
+        assert log(boards).count("ZeroDivisionError(") == CRASHES_MAX
 
 
 def test_the_config_says_where_the_button_is(boards):
@@ -222,7 +225,7 @@ def test_a_board_without_a_button_runs(boards, pin):
 
 def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     add(boards)
-    for _ in range(MANY + 1):
+    for _ in range(CRASHES_MAX + 1):
         begin = boards.log("board").stat().st_size if boards.boots("board") else 0
         boards.start("board")
         boards.wait_for("board", "node 1, up", WAIT_S, begin)
@@ -250,10 +253,13 @@ def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
     add(boards, in_step(text), watchdog_s=2)
     boards.start("board")
     console = prompt(boards)
-    assert console.count("watchdog got triggered") == MANY == boards.boots("board") - 1
-    assert "safe mode: %d crashes" % MANY in console
+    assert console.count("watchdog got triggered") == CRASHES_MAX == boards.boots("board") - 1
+    assert "safe mode: %d crashes" % CRASHES_MAX in console
     entries = log(boards)
-    assert len(re.findall("after watchdog: the watchdog has restarted the board", entries)) == MANY
+    assert (
+        len(re.findall("after watchdog: the watchdog has restarted the board", entries))
+        == CRASHES_MAX
+    )
     mended(boards)
 
 
@@ -301,11 +307,11 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
     add(boards, in_step(grab), watchdog_s=10)
     boards.start("board")
     console = prompt(boards)
-    assert "safe mode: %d crashes" % MANY in console and "triggered" not in console
+    assert "safe mode: %d crashes" % CRASHES_MAX in console and "triggered" not in console
     entries = log(boards)
-    assert entries.count("MemoryError(") == MANY
+    assert entries.count("MemoryError(") == CRASHES_MAX
     locations = re.findall(r'driver\.py", line \d+, in step\n', entries)
-    assert len(locations) == MANY, "the traceback shows where it was"
+    assert len(locations) == CRASHES_MAX, "the traceback shows where it was"
 
 
 # --- the LED ---

@@ -43,10 +43,10 @@ class _Forgetful(Store):
     def sync(self):
         pass
 
-    def is_crowded(self):
+    def needs_compaction(self):
         return False
 
-    def needs_rest(self):
+    def needs_erase(self):
         return False
 
 

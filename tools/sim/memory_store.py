@@ -58,16 +58,16 @@ class MemoryStore(Store):
         self._whole = len(self.image)
         self._pending = bytearray()
 
-    def give_up(self):
+    def discard(self):
         pass
 
-    def tend(self):
+    def background_erase(self):
         pass
 
-    def needs_rest(self):
+    def needs_erase(self):
         return False
 
-    def is_crowded(self):
+    def needs_compaction(self):
         return len(self.image) - self._whole > 24576
 
     def cut(self, at):
@@ -124,7 +124,7 @@ class _New:
 
 
 class MemoryNumbers:
-    """Instead of `firmware.storage.nvs.Numbers`."""
+    """Instead of `firmware.storage.nvs.NvsIntegers`."""
 
     def __init__(self):
         self._numbers = {}

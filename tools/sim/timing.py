@@ -118,7 +118,7 @@ def partition_of(node):
     store = RingStore(flash)
     store.find()
     while store.dirty:
-        store.tend()
+        store.background_erase()
     flash.log = _Work(node)
     return flash
 
