@@ -33,7 +33,7 @@ class _Subscriber:
 
 
 class Collector:
-    """`radio`: a firmware.radio.espnow.Radio; `udp`: a bound, non-blocking UDP socket;
+    """`radio`: a firmware.radio.espnow.EspNowRadio; `udp`: a bound, non-blocking UDP socket;
     `discovery_key`: the discovery key (raft.auth); `clusters`: the hashes that it is found by;
     `random_bytes(n)`; `finder`: a collector.finder.Finder, None for a channel that stays."""
 

@@ -12,10 +12,10 @@ import socket
 from raftnow.collector.bridge import Collector
 from raftnow.collector.finder import Finder
 from raftnow.collector.serial import SerialSocket
-from raftnow.collector.wifi import AccessPoint, Station
+from raftnow.collector.wifi import AccessPoint, WifiStation
 from raftnow.firmware.health import supervisor
 from raftnow.firmware.health.housekeeping import RadioCheck
-from raftnow.firmware.radio.espnow import Radio
+from raftnow.firmware.radio.espnow import EspNowRadio
 from raftnow.raft.message import const
 
 _RXBUF_BYTES = const(8192)  # more than on other boards: Wi-Fi keeps the collector waiting
@@ -25,7 +25,7 @@ def run(config):
     """Run a collector; does not return. Raises OSError if the UDP port is in use."""
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     settings = config.collector
-    radio = Radio(config.channel, _RXBUF_BYTES, config.txpower, config.rate)
+    radio = EspNowRadio(config.channel, _RXBUF_BYTES, config.txpower, config.rate)
     radio_check = RadioCheck(radio)
     poller = select.poll()
     wifi = None
@@ -33,7 +33,7 @@ def run(config):
         udp = SerialSocket()
         transport = "serial port"
     else:
-        wifi = (Station if settings.link == "station" else AccessPoint)(radio, settings)
+        wifi = (WifiStation if settings.link == "station" else AccessPoint)(radio, settings)
         udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         udp.bind(socket.getaddrinfo(settings.udp_host, settings.udp_port)[0][-1])
         udp.setblocking(False)

@@ -11,7 +11,7 @@ _SAY_MS = const(10_000)
 
 class AccessPoint:
     """The collector makes a network, with WPA2 if `settings` has a password. `radio`: a
-    firmware.radio.espnow.Radio."""
+    firmware.radio.espnow.EspNowRadio."""
 
     def __init__(self, radio, settings):
         self._radio = radio
@@ -42,7 +42,7 @@ class AccessPoint:
         """Nothing to do."""
 
 
-class Station:
+class WifiStation:
     """The collector joins the network of a router, which decides the channel."""
 
     visit = settle = None

@@ -41,7 +41,7 @@ def step_down(raft):
 
 
 class Faults:
-    """Wraps `radio`, a firmware.radio.espnow.Radio or a simulated one.
+    """Wraps `radio`, a firmware.radio.espnow.EspNowRadio or a simulated one.
 
     `clock_ms()`: milliseconds that never wrap; `random_below(n)`; `sleep_ms(n)`: stop the node for
     so long; `restart(why)`: reset the chip; `pause_max_ms`: in a longer pause, the watchdog would

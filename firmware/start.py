@@ -13,7 +13,7 @@ from raftnow.firmware.health import supervisor
 from raftnow.firmware.led import Led
 from raftnow.firmware.membership.identity import Identity
 from raftnow.firmware.node import Node
-from raftnow.firmware.radio.espnow import Radio, random_below
+from raftnow.firmware.radio.espnow import EspNowRadio, random_below
 from raftnow.firmware.storage.files import Files
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ringstore import RingStore
@@ -67,7 +67,7 @@ def member(config):
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     identity = Identity()
     channel = identity.channel() or config.channel
-    radio = Radio(channel, txpower=config.txpower, rate=config.rate)
+    radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
     faults = None
     if config.faults:  # the driver then reaches the radio through it
         from raftnow.firmware.faults import Faults

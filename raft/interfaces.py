@@ -83,7 +83,7 @@ class StateMachine(Protocol):
         ...
 
 
-class Recovered(Protocol):
+class PersistentState(Protocol):
     """The persistent state of Figure 2, as `Raft.restore` takes it."""
 
     term: int
@@ -102,7 +102,7 @@ class Storage(Protocol):
     raises, the node must restart without sending anything.
     """
 
-    def recover(self) -> Recovered:
+    def recover(self) -> PersistentState:
         """Read what was stored. Called once, before any write.
 
         It must raise if synced data may have been lost: a node that has forgotten a vote or an ack
@@ -167,7 +167,7 @@ class Storage(Protocol):
 
 
 class Radio(Protocol):
-    """A broadcast medium. `firmware.radio.espnow.Radio` is one.
+    """A broadcast medium. `firmware.radio.espnow.EspNowRadio` is one.
 
     It may lose, duplicate, delay, reorder and corrupt frames, and deliver those of strangers. Each
     frame should reach all nodes in range, whoever it is addressed to: followers overhear acks.

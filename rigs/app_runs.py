@@ -22,7 +22,7 @@ from raftnow.tools.demo.gateway import gateway_settings
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim import campaign, endurance
 from raftnow.tools.sim.faults import LIVENESS_MS, Faults, demand, settle
-from raftnow.tools.sim.memory_broker import Broker, Router
+from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from raftnow.tools.sim.world import CLUSTER
 
 EVERY = 30  # one seed in so many is such a run
@@ -98,7 +98,7 @@ def _after(target, name: str, watch: Callable) -> None:
     setattr(target, name, watched)
 
 
-class _Broker(Broker):
+class _ObservedBroker(MemoryBroker):
     """A broker with the outages of `world`."""
 
     def __init__(self, world: "FuzzedWorld"):
@@ -126,8 +126,8 @@ class _Node(LiveNode):
 
     world: "FuzzedWorld"
 
-    def new_router(self) -> Router:
-        self._router = Router(self.world.broker, lambda: self.world.now_ms)
+    def new_router(self) -> MemoryRouter:
+        self._router = MemoryRouter(self.world.broker, lambda: self.world.now_ms)
         self._router.channel = self.world.broker.channel = self.config.channel
         _after(self._router, "connect", self._on_connect)
         return self._router
@@ -208,7 +208,7 @@ class FuzzedWorld(AppWorld):
         self.expired: set[str] = set()
         self.outage = ""
         self.failed_gateway = 0
-        self.broker = _Broker(self)
+        self.broker = _ObservedBroker(self)
         self._draws = Random("%d/apps" % seed)
         self._said: dict[int, str] = {}  # node id -> the last line on its console
         self._changes = 0

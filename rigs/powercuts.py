@@ -35,7 +35,7 @@ class DataLost(Exception):
     """A node restarted without what it had synced, or could not restart."""
 
 
-class Ring:
+class JournalOnFlash:
     """A flash chip `chip` with a journal."""
 
     sectors = 8
@@ -374,7 +374,7 @@ def run(seeds, first=1, tell=print):
     began = time.monotonic()
     counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
     with workers() as pool:
-        runs = pool.map(partial(check_run, Ring), range(first, first + seeds))
+        runs = pool.map(partial(check_run, JournalOnFlash), range(first, first + seeds))
         for seed, (operations, cuts, text) in enumerate(runs, first):
             counts["operations"] += operations
             counts["cuts"] += cuts

@@ -20,5 +20,5 @@ def storage(implementation: Journal) -> Storage:
     return implementation
 
 
-def radio(implementation: espnow.Radio | Faults) -> Radio:
+def radio(implementation: espnow.EspNowRadio | Faults) -> Radio:
     return implementation

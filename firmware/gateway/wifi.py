@@ -6,7 +6,7 @@ import network
 
 
 class Router:
-    """`radio`: a firmware.radio.espnow.Radio; `ssid`, `password`: of the router's network."""
+    """`radio`: a firmware.radio.espnow.EspNowRadio; `ssid`, `password`: of the router's network."""
 
     def __init__(self, radio, ssid, password):
         self._radio = radio

@@ -10,7 +10,7 @@ from raftnow.raft.wire import DROP_REASONS
 # Authentic frames that the node ignored. "late": proposals that it left unread, as frames came
 # faster than it could read them.
 DRIVER_DROP_REASONS = ("replay", "unverified", "own", "no node", "contradiction", "late")
-# What firmware.radio.espnow.Radio.counts() returns, in this order.
+# What firmware.radio.espnow.EspNowRadio.counts() returns, in this order.
 RADIO = (
     "received",  # frames taken from the receive buffer
     "buffer full",  # frames that found no space in it

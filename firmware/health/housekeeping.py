@@ -37,7 +37,7 @@ class Watchdog:
 
 
 class RadioCheck:
-    """Finds out that a `radio` (firmware.radio.espnow.Radio) needs a restart of the board.
+    """Finds out that a `radio` (firmware.radio.espnow.EspNowRadio) needs a restart of the board.
 
     When ESP-NOW is short of memory, it may stop receiving without an error (micropython #18224)."""
 

@@ -51,7 +51,7 @@ class Channels:
         raft: The core.
         proposals: Its raft.proposals.Proposals.
         codec: The node's raft.wire.Codec.
-        radio: Has `channel` and `tune(channel)`, as firmware.radio.espnow.Radio.
+        radio: Has `channel` and `tune(channel)`, as firmware.radio.espnow.EspNowRadio.
         keep: `keep(channel)` saves where this node starts next time.
     """
 

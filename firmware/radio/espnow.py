@@ -41,7 +41,7 @@ _COUNT = const(0x3FFFFFFF)  # the bits of a count that a small integer holds
 _LOCKED = const(2)
 
 
-class Radio:
+class EspNowRadio:
     """ESP-NOW on `channel` (1..13). `rxbuf_bytes`: size of the receive buffer; `txpower`: the most,
     in dBm; `rate`: of firmware.radio.airtime.RATES. The ESP32-C5 and C6 always send at FAR.
 

@@ -110,7 +110,7 @@ class Operation:
 
 
 @dataclass(slots=True)
-class History:
+class OperationHistory:
     """`operations` in any order, on a database that was new at first."""
 
     operations: list[Operation] = field(default_factory=list)
@@ -120,7 +120,7 @@ class History:
 
 
 @dataclass(slots=True)
-class Violation:
+class NonLinearizable:
     """No order explains the answers for `key`, up to the return of the last of `operations`."""
 
     key: Key
@@ -139,7 +139,7 @@ class Violation:
 class Verdict:
     """`violations`: at most one for each key. `undecided`: keys with too many states."""
 
-    violations: list[Violation] = field(default_factory=list)
+    violations: list[NonLinearizable] = field(default_factory=list)
     undecided: list[Key] = field(default_factory=list)
     states: int = 0
 
@@ -155,7 +155,7 @@ class Verdict:
             yield "key %s is undecided: there are too many possible orders" % value_text(key)
 
 
-def check(history: History, states_max: int = STATES_MAX) -> Verdict:
+def check(history: OperationHistory, states_max: int = STATES_MAX) -> Verdict:
     """Check `history`; `states_max`: for each key."""
     verdict = Verdict()
     first = Database().values
@@ -171,11 +171,11 @@ def check(history: History, states_max: int = STATES_MAX) -> Verdict:
             before = [s.operation for s in steps if s.called <= last.returned and s is not last]
             before.sort(key=attrgetter("called_us"))
             shown = [*before[1 - SHOWN_MAX :], last.operation]
-            verdict.violations.append(Violation(key, shown))
+            verdict.violations.append(NonLinearizable(key, shown))
     return verdict
 
 
-def by_key(history: History) -> dict[Key, list[Operation]]:
+def by_key(history: OperationHistory) -> dict[Key, list[Operation]]:
     """The operations on each key. A read of the whole database counts as a read of each key."""
     reads = [one for one in history.operations if one.key is None]
     found = {key: [] for read in reads for key in read.database}

@@ -14,9 +14,10 @@ RUNS_MAX = 64
 
 
 @dataclass(slots=True, frozen=True)
-class Log:
+class ObservedLog:
     """The terms of the entries `first` to `last`. `runs`: (index, term) where each term begins, in
-    ascending order. Entry 0, of term 0, comes before the first real one. A Log never changes.
+    ascending order. Entry 0, of term 0, comes before the first real one. An ObservedLog never
+    changes.
     """
 
     runs: list[tuple[int, int]]
@@ -28,7 +29,7 @@ class Log:
             raise ValueError("no log begins at %s and ends at %d" % (starts[:3], self.last))
 
     @classmethod
-    def piece(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "Log":
+    def piece(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "ObservedLog":
         """The entry `prev`, and after it entries of `terms`, as in an AppendEntries."""
         runs = [(prev, prev_term)]
         for index, term in enumerate(terms, prev + 1):
@@ -46,15 +47,15 @@ class Log:
             return None
         return self.runs[bisect_right(self.runs, index, key=lambda run: run[0]) - 1][1]
 
-    def up_to(self, last: int) -> "Log | None":
+    def up_to(self, last: int) -> "ObservedLog | None":
         """This log without the entries after `last`; None if nothing is left."""
         if last >= self.last:
             return self
         if last < self.first:
             return None
-        return Log([run for run in self.runs if run[0] <= last], last)
+        return ObservedLog([run for run in self.runs if run[0] <= last], last)
 
-    def with_piece(self, piece: "Log") -> "Log":
+    def with_piece(self, piece: "ObservedLog") -> "ObservedLog":
         """This log, once it is known that it contains `piece` of a leader's log."""
         runs, last = list(piece.runs), piece.last
         start, term = runs[0]
@@ -67,10 +68,10 @@ class Log:
         if self.last > last and self.term_at(last) == runs[-1][1]:
             runs += [run for run in self.runs if run[0] > last]
             last = self.last
-        return Log(runs[-RUNS_MAX:], last)
+        return ObservedLog(runs[-RUNS_MAX:], last)
 
-    def ending(self, index: int, term: int) -> "Log":
+    def ending(self, index: int, term: int) -> "ObservedLog":
         """This log, once its node has stated that its last entry is `index`, of `term`."""
-        log = self.with_piece(Log([(index, term)], index)).up_to(index)
+        log = self.with_piece(ObservedLog([(index, term)], index)).up_to(index)
         assert log is not None  # it contains `index`
         return log

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 
 from raftnow.host_ui.client.database import Key, Value
-from raftnow.host_ui.model.logs import Log
+from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.raft.names import ROLE_NAMES
 
@@ -24,7 +24,7 @@ class NodeState:
     term: int | None = None
     vote: int | None = None  # in `term`; NOBODY: it has not voted
     leader: int | None = None
-    log: Log | None = None
+    log: ObservedLog | None = None
     last_index: int | None = None
     durable_index: int | None = None
     commit_index: int | None = None

@@ -10,7 +10,7 @@ from raftnow.raft.wire import VERSION
 LOSS_S, LOSS_MAX = 5, 0.2  # share of frames that may be lost within LOSS_S
 
 
-class Status:
+class StatusMonitor:
     """Watches `link`. Call `tick` regularly. `simulated`: true if the nodes run on this host."""
 
     def __init__(self, link: Link, simulated=None):

@@ -61,7 +61,7 @@ from raftnow.host_ui.viewer.lesson_banner import LessonBanner
 from raftnow.host_ui.viewer.menu import Menu
 from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import not_null
-from raftnow.host_ui.viewer.status import Status
+from raftnow.host_ui.viewer.status import StatusMonitor
 from raftnow.host_ui.viewer.tables import Table
 from raftnow.host_ui.viewer.timeline import Timeline
 from raftnow.host_ui.viewer.topology import TopologyView
@@ -124,7 +124,7 @@ class Window(QMainWindow):
         self._is_alarm_kept = False
         self.preferences = preferences or Preferences()
         self._simulated = simulated or link and SimulationControl(link)
-        self._status = None if link is None else Status(link, self._simulated)
+        self._status = None if link is None else StatusMonitor(link, self._simulated)
         self._perform = perform
         self._drop = None if link is None or load is None else AppDrop(link, load, self._show_text)
         self.setAcceptDrops(self._drop is not None)

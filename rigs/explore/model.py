@@ -68,7 +68,7 @@ KINDS = ("timeout", "propose", "crash", "duplicate", "beat", "lose_quorum")
 PROPOSE, CRASH = KINDS.index("propose"), KINDS.index("crash")
 
 
-class Model:
+class StateSpace:
     """`budget`: {one of KINDS: how often this action may happen on a path}."""
 
     def __init__(self, budget):

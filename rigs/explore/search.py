@@ -9,7 +9,7 @@ import time
 from hashlib import blake2b
 
 from raftnow.tools.sim.workers import workers
-from rigs.explore.model import CRASH, PROPOSE, Broken, Model, dump, load, told
+from rigs.explore.model import CRASH, PROPOSE, Broken, StateSpace, dump, load, told
 
 _CHUNK = 500  # states that a process gets at a time
 BUDGET = {
@@ -31,7 +31,7 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=N
     its `path`."""
     on_progress = on_progress or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
-    root = Model(budget).initial()
+    root = StateSpace(budget).initial()
     # key -> (key of the state before, action's number, successor's)
     came_by: dict[int, tuple | None] = {_key(root): None}
     level = [root]
@@ -76,7 +76,7 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=N
     }
     if broken is not None:
         key, number, result["violation"] = broken
-        result["path"] = _path(Model(budget), came_by, key, number)
+        result["path"] = _path(StateSpace(budget), came_by, key, number)
     return result
 
 
@@ -85,9 +85,9 @@ def _key(state):
 
 
 @functools.cache
-def _model_for(budget: tuple[tuple[str, int], ...]) -> Model:
+def _model_for(budget: tuple[tuple[str, int], ...]) -> StateSpace:
     """Each worker builds its model once."""
-    return Model(dict(budget))
+    return StateSpace(dict(budget))
 
 
 def _expand(budget, states):

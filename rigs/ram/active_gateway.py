@@ -24,7 +24,7 @@ def used():
     return gc.mem_alloc()
 
 
-class Broker:
+class StubBroker:
     """Accepts the connection, and answers each ping."""
 
     def __init__(self):
@@ -56,7 +56,7 @@ part = gateway.Gateway(replica, None, neighbours, settings, None)
 each = used() - before
 from raftnow.firmware.gateway.entities import BrokerConnection  # noqa: E402
 
-connection = BrokerConnection(replica, neighbours, settings, Broker(), gateway.Writer(replica))
+connection = BrokerConnection(replica, neighbours, settings, StubBroker(), gateway.Writer(replica))
 for _ in range(_TURNS):
     now_ms += 10
     connection.turn(now_ms)

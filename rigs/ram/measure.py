@@ -20,7 +20,7 @@ from raftnow.tools.sim.memory_flash import ERASED, MemoryFlash
 from raftnow.tools.sim.timing import SECTORS
 from raftnow.tools.sim.world import World
 from rigs.ram.interpreter import OfficialInterpreter, with_firmware
-from rigs.ram.trace import Trace
+from rigs.ram.trace import TraceRecorder
 
 CODE = pathlib.Path(__file__).with_name("replay.py")
 ACTIVE_GATEWAY = pathlib.Path(__file__).with_name("active_gateway.py")
@@ -42,7 +42,7 @@ async def main(cluster):
 """
 
 
-class Profile(NamedTuple):
+class LoadProfile(NamedTuple):
     """`command(n)`: the bytes of the nth write. `app`: an app on the nodes. `needs_compaction`: the
     log and all sessions are full."""
 
@@ -55,9 +55,9 @@ def _text_command(n):
     return set_command("sensor %d" % (n % 50), "a value of %d bytes or so" % n)
 
 
-_FULL = Profile(_text_command, _APP)
+_FULL = LoadProfile(_text_command, _APP)
 PROFILES = {
-    "basic": Profile(lambda n: set_command(n % 5, n)),
+    "basic": LoadProfile(lambda n: set_command(n % 5, n)),
     "full": _FULL,
     "crowded": _FULL._replace(needs_compaction=True),
 }
@@ -112,7 +112,7 @@ class Simulation:
         self.writes = writes
         self._written = 0
         self.world = world = World(_SEED, NODES)
-        self._traces = {me: Trace(node) for me, node in world.nodes.items()}
+        self._traces = {me: TraceRecorder(node) for me, node in world.nodes.items()}
         self._wait(lambda: world.leader() and world.checks.all_equal())
         leader = world.leader()
         assert leader is not None

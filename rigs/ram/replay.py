@@ -122,7 +122,7 @@ class NVS:
         pass
 
 
-class Trace:
+class TraceReader:
     """Reads the lines that trace.py has written."""
 
     def __init__(self):
@@ -292,7 +292,7 @@ def end(node):
     raise KeyboardInterrupt  # ends the firmware, like Ctrl-C
 
 
-trace = Trace()
+trace = TraceReader()
 first = trace.next()
 mac = unhexlify(first["mac"])
 put_files(first["files"])

@@ -22,7 +22,7 @@ class _RecordedRandom:
         return drawn
 
 
-class Trace:
+class TraceRecorder:
     """Records `node` (a tools.sim.node.SimulatedNode that is not switched on yet). Each of `lines`
     has the time `ms`, the random numbers `draws`, the number of frames `sent`, and the received
     `frames` or a `command`. The first line of a phase has its name."""

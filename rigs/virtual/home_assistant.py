@@ -14,7 +14,7 @@ from typing import Any
 from raftnow.tools.build import DATA
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.image import VirtualBoardError
-from rigs.virtual.mqtt import BOARDS, Broker, cut_power, until
+from rigs.virtual.mqtt import BOARDS, Mosquitto, cut_power, until
 
 PORT = 18123
 URL = "http://127.0.0.1:%d/" % PORT
@@ -35,7 +35,7 @@ class HomeAssistant:
     """Starts the program `hass` with a new configuration, and connects it with `broker`. Raises
     VirtualBoardError."""
 
-    def __init__(self, hass: str, broker: Broker):
+    def __init__(self, hass: str, broker: Mosquitto):
         program = shutil.which(hass)
         if not program:
             what = (
@@ -109,7 +109,7 @@ class HomeAssistant:
 def run(hass: str, seconds: float, on_progress: Callable[[str], None] = print) -> dict:
     """Press a switch in Home Assistant, while the active gateway loses power. Then
     leave everything running for `seconds`. Raises VirtualBoardError, TimeoutError."""
-    broker = Broker(DATA / "assistant" / "broker")
+    broker = Mosquitto(DATA / "assistant" / "broker")
     took = []
     assistant = None
     try:

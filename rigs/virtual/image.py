@@ -16,7 +16,7 @@ from pathlib import Path
 from mpremote.romfs import VfsRomWriter
 
 from raftnow.tools.boards import partitions
-from raftnow.tools.boards.partitions import Partition
+from raftnow.tools.boards.partitions import PartitionEntry
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.interpreter import micropython
 
@@ -66,7 +66,7 @@ def create(path: Path, files: dict | None = None, layout: str = "raft"):
         update(path, files)
 
 
-def create_blank(path: Path, table: Sequence[Partition]) -> None:
+def create_blank(path: Path, table: Sequence[PartitionEntry]) -> None:
     """Write an erased flash with this partition table. The application takes no disk space."""
     with open(path, "wb") as image:
         image.write(b"\xff" * partitions.TABLE_ADDRESS + partitions.pack(table))
@@ -76,7 +76,7 @@ def create_blank(path: Path, table: Sequence[Partition]) -> None:
                 image.write(b"\xff" * partition.size)
 
 
-def read_partitions(path: Path) -> list[Partition]:
+def read_partitions(path: Path) -> list[PartitionEntry]:
     """The partitions of an image as MicroPython sees them, including `vfs`."""
     with open(path, "rb") as image:
         image.seek(partitions.TABLE_ADDRESS)

@@ -35,7 +35,7 @@ def make_folders(path):
             pass  # it exists
 
 
-_chip.flash = nor.Flash(request["image"])
+_chip.flash = nor.NorFlash(request["image"])
 _chip.partitions = request["partitions"]
 startup.mount(esp32)
 for path in request["remove"] + list(request["put"]):  # delete first, as the flash may be full

@@ -51,7 +51,7 @@ allow_anonymous true
 """
 
 
-class Broker:
+class Mosquitto:
     """Mosquitto, as a process that can be killed. It keeps nothing on the disk."""
 
     def __init__(self, folder: Path):
@@ -79,12 +79,12 @@ class Broker:
         return gateway_settings("127.0.0.1", self.port) | {"entities": entities}
 
 
-class Person(MqttClient):
+class MqttUser(MqttClient):
     """Somebody else at the broker, as Home Assistant is; `cluster_name`: the cluster's name.
 
     `told`: {topic: all that came there}, without "raftnow/CLUSTER/"."""
 
-    def __init__(self, broker: Broker, cluster_name: str, told: dict | None = None):
+    def __init__(self, broker: Mosquitto, cluster_name: str, told: dict | None = None):
         stream = Stream("127.0.0.1", broker.port)
         until(stream.is_open)
         will = "somebody", "has gone"
@@ -182,7 +182,7 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
     """Somebody presses a switch ten times a second, while the active gateway loses its power
     `deaths` times, each fourth time together with the leader. Raises VirtualBoardError,
     TimeoutError."""
-    broker = Broker(DATA / "home")
+    broker = Mosquitto(DATA / "home")
     log = _Log()
     took = {"alone": [], "with the leader": []}
     pressed = elections = 0
@@ -191,7 +191,7 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
             VirtualCluster("home", BOARDS, gateway=broker.settings()) as demo,
             Link.to(demo.cluster, log.observe) as link,
         ):
-            person = Person(broker, "home")
+            person = MqttUser(broker, "home")
             person.until(lambda: person.last("online") == "online")
 
             def advance(seconds):
@@ -242,7 +242,7 @@ class _Presser:
 
     def come(self):
         """Connect to the broker, and wait until a board serves it. Returns how long that took."""
-        self._person = Person(self._broker, "home", self._told)
+        self._person = MqttUser(self._broker, "home", self._told)
         return self.wait_online(self._person.process)
 
     def press(self):
@@ -289,7 +289,7 @@ def run_outages(minutes: float, seed: int = 1, on_progress: Callable[[str], None
     """For so long, the router restarts on other channels, and refuses, and the broker restarts:
     by that, the cluster must not lose its leader, nor a change that the broker still has. Raises
     VirtualBoardError; TimeoutError if no board serves though all is well again."""
-    broker = Broker(DATA / "home")
+    broker = Mosquitto(DATA / "home")
     log = _Log()
     draws = Random(seed)
     servers, took = [], []

@@ -13,7 +13,7 @@ PAGE = 256
 _ERASED = b"\xff" * SECTOR
 
 
-class Flash:
+class NorFlash:
     """An open image. Addresses and sizes are in bytes.
 
     `program_us`: time for writing a page (256 bytes), about 400 to 1000 on a chip. `erase_us`: time

@@ -54,14 +54,14 @@ def install(settings):
 
     _chip.settings = settings
     _chip.supervisor = open(settings["supervisor_fd"], "w")
-    _chip.flash = nor.Flash(
+    _chip.flash = nor.NorFlash(
         settings["image"], settings.get("program_us", 0), settings.get("erase_us", 0)
     )
     _chip.partitions = [tuple(entry) for entry in settings["partitions"]]
     _chip.rtc = open(settings["rtc"], "r+b")
     _chip.router = open(settings["router"])
     mac = bytes(int(settings["mac"][i : i + 2], 16) for i in range(0, 12, 2))
-    _chip.link = _chip.Link(settings["air_port"], mac)
+    _chip.link = _chip.AirLink(settings["air_port"], mac)
 
     import time
 

@@ -62,8 +62,8 @@ def altered(address, data):
 
 def with_two_applications(data):
     """An image with two applications, as for updates over Wi-Fi."""
-    first = partitions.Partition(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
-    second = partitions.Partition(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
+    first = partitions.PartitionEntry(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
+    second = partitions.PartitionEntry(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
     table = partitions.pack((*partitions.STOCK[:2], first, second))
     return data[:0x7000] + table + data[0x7000 + len(table) :]
 

@@ -8,21 +8,21 @@ from raftnow.raft.message import STALE
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.gateway import gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
-from rigs.virtual.mqtt import Broker, Person
+from rigs.virtual.mqtt import Mosquitto, MqttUser
 from tests.waiting import WAIT_S
 
 
 @pytest.mark.slow
 @pytest.mark.needs("broker")
 def test_another_node_serves_when_one_loses_its_power(tmp_path):
-    broker = Broker(tmp_path)
+    broker = Mosquitto(tmp_path)
     gateway = broker.settings(lamp={"component": "switch"})
     try:
         with (
             Demo(3, file=tmp_path / "cluster.toml", gateway=gateway) as demo,
             Link.to(demo.cluster) as link,
         ):
-            person = Person(broker, "demo")
+            person = MqttUser(broker, "demo")
             person.until(lambda: person.last("database/lamp") == "0")
             active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
             demo.world.kill(active)

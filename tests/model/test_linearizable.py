@@ -9,7 +9,7 @@ from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
 from raftnow.host_ui.client.database import CHANGES
-from raftnow.host_ui.model.linearizable import History, Operation, check
+from raftnow.host_ui.model.linearizable import Operation, OperationHistory, check
 from raftnow.raft.database import Database
 from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, NOT_AN_INTEGER, STALE
 
@@ -22,7 +22,7 @@ def typed(text):
 
 def parse(lines):
     """Parse a history, written as in host_ui/model/linearizable.py."""
-    history = History()
+    history = OperationHistory()
     for line in filter(None, map(str.strip, lines.split("\n"))):
         asked, has_answer, seen = line.partition(" =")
         called, returned, client, kind, key, *words = asked.split()
@@ -224,7 +224,7 @@ def can_be(history):
 @st.composite
 def heard(draw):
     """(a history of a real state machine, the same with one answer or time changed)."""
-    history, machine = History(), Database()
+    history, machine = OperationHistory(), Database()
     key = draw(st.sampled_from((0, "a")))
     images = [machine.snapshot()]
     shown = 0
@@ -298,7 +298,7 @@ def long_history(seed, operations=4000, keys=10, kinds=("set", "set", "cas", "ad
         free_at[client] = returned + rng.randrange(1, 100)
         asked.append((rng.randint(called, returned), number, client, called, returned))
     values = [Database().get(key) for key in range(keys)]
-    history = History()
+    history = OperationHistory()
     for _, number, client, called, returned in sorted(asked):
         key, kind = rng.randrange(keys), rng.choice(kinds)
         common = {"client": client, "called_us": called, "returned_us": returned}

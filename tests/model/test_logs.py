@@ -2,10 +2,10 @@
 
 import pytest
 
-from raftnow.host_ui.model.logs import Log
+from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import ACK, FOLLOWER, STATUS, SUCCESS, VOTE_REQUEST
 from raftnow.tools.sim.rng import Rng
-from tests.model.test_model import Air
+from tests.model.test_model import FrameSource
 
 
 def terms(log, last=None):
@@ -40,7 +40,7 @@ def test_a_log_is_never_wrong_about_its_node(seed):
         node = appended(node, prev, piece)
         if rng.one_in(4):
             continue  # nobody heard it
-        heard = Log.piece(prev, leader[prev - 1] if prev else 0, piece)
+        heard = ObservedLog.piece(prev, leader[prev - 1] if prev else 0, piece)
         known = heard if known is None else known.with_piece(heard)
         for index in range(max(1, prev), prev + len(piece) + 1):
             assert known.term_at(index) == node[index - 1]
@@ -51,28 +51,30 @@ def test_a_log_is_never_wrong_about_its_node(seed):
 
 
 def test_a_gap_within_a_term_is_filled():
-    log = Log.piece(3, 1, [1, 2]).with_piece(Log.piece(9, 2))
+    log = ObservedLog.piece(3, 1, [1, 2]).with_piece(ObservedLog.piece(9, 2))
     assert terms(log) == [None, None, 1, 1, 2, 2, 2, 2, 2]
-    assert log.with_piece(Log.piece(12, 3)).first == 12  # the entries between may be of term 2 or 3
+    assert (
+        log.with_piece(ObservedLog.piece(12, 3)).first == 12
+    )  # the entries between may be of term 2 or 3
 
 
 def test_a_conflict_deletes_what_follows_and_nothing_else_does():
-    log = Log.piece(0, 0, [1, 1, 1, 2, 2])
-    assert terms(log.with_piece(Log.piece(1, 1, [1]))) == [1, 1, 1, 2, 2]
-    assert terms(log.with_piece(Log.piece(3, 1, [3]))) == [1, 1, 1, 3]
+    log = ObservedLog.piece(0, 0, [1, 1, 1, 2, 2])
+    assert terms(log.with_piece(ObservedLog.piece(1, 1, [1]))) == [1, 1, 1, 2, 2]
+    assert terms(log.with_piece(ObservedLog.piece(3, 1, [3]))) == [1, 1, 1, 3]
     assert terms(log.ending(2, 1)) == [1, 1]
-    assert log.up_to(9) is log and Log.piece(4, 2).up_to(3) is None
+    assert log.up_to(9) is log and ObservedLog.piece(4, 2).up_to(3) is None
 
 
 def test_an_impossible_log_is_rejected():
     for runs, last in (([], 3), ([(4, 1), (2, 2)], 5), ([(4, 1)], 3)):
         with pytest.raises(ValueError):
-            Log(runs, last)
+            ObservedLog(runs, last)
 
 
 def test_figure_6_from_frames():
     """Followers have what they acknowledge. An old leader has an entry that no other node has."""
-    air = Air()
+    air = FrameSource()
     air.append(1, 1, 0, 0, [(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])
     air.says(2, ACK, 1, flags=SUCCESS, index=3)
     air.says(3, ACK, 1, flags=SUCCESS, index=2)
@@ -91,8 +93,8 @@ def test_figure_6_from_frames():
 
 
 def test_a_node_states_its_last_entry():
-    air = Air()
+    air = FrameSource()
     air.says(2, VOTE_REQUEST, 5, last_index=9, last_term=4)
-    assert air.model.nodes[2].log == Log([(9, 4)], 9)
+    assert air.model.nodes[2].log == ObservedLog([(9, 4)], 9)
     air.says(2, STATUS, 5, role=FOLLOWER, last_index=7, last_term=3)
-    assert air.model.nodes[2].log == Log([(7, 3)], 7)
+    assert air.model.nodes[2].log == ObservedLog([(7, 3)], 7)

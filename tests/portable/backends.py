@@ -8,7 +8,7 @@ from raftnow.tools.sim.rng import Rng
 _ring = bytearray(8 * SECTOR)
 
 
-class Ring:
+class RingBackend:
     """A journal's store on raw flash. `flash` is the chip."""
 
     name = "ring"
@@ -60,7 +60,7 @@ class Memory:
         self._medium.image = image[:at] + image[end:]
 
 
-BACKENDS = (Ring, Memory)
+BACKENDS = (RingBackend, Memory)
 
 
 class Watched:

@@ -4,7 +4,7 @@ new epoch before."""
 from raftnow.collector.finder import Finder
 from raftnow.raft.database import set_command
 from raftnow.raft.message import COMMITTED, LEADER
-from tests.portable.testbed import SECRET, Radio, Testbed
+from tests.portable.testbed import SECRET, FakeRadio, Testbed
 
 END_MS = 2**30
 
@@ -81,7 +81,7 @@ def test_after_a_power_cut_no_frame_number_is_used_again():
 
 def test_a_collector_begins_new_epochs_too():
     epochs = set()
-    radio = Radio(lambda view: epochs.add(view[8]))
+    radio = FakeRadio(lambda view: epochs.add(view[8]))
     radio.channel = 1
     for go in (None, lambda channel: None):
         epochs.clear()

@@ -7,7 +7,7 @@ from raftnow.firmware.gateway.gateway import ACTIVE, NO_ROUTER, REJECTED, Settin
 from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.raft.database import set_command
 from raftnow.raft.message import BUSY, COMMITTED
-from raftnow.tools.sim.memory_broker import Broker, Router
+from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import raises
 from tests.portable.testbed import Testbed
 
@@ -20,9 +20,9 @@ class House(Testbed):
     def __init__(self, n=3, turn_ms=5, **settings):
         super().__init__(n, gateway=SETTINGS, **settings)
         self.turn_ms = turn_ms
-        self.broker = Broker(lambda: self.now_ms)
+        self.broker = MemoryBroker(lambda: self.now_ms)
         for number in self.nodes:
-            self.routers[number] = Router(self.broker, lambda: self.now_ms)
+            self.routers[number] = MemoryRouter(self.broker, lambda: self.now_ms)
         for number in self.nodes:
             self.start(number)
         self.until(lambda: self.is_online())

@@ -12,7 +12,7 @@ from tests.portable.test_gateway import House
 BASE = "raftnow/demo/"
 
 
-class Draws:
+class RandomDraws:
     """Random numbers that are the same on both interpreters."""
 
     def __init__(self, seed: int) -> None:
@@ -105,7 +105,7 @@ def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
 def run_with_random_faults(seed: int) -> int:
     """Send rising values while the gateway is disturbed; check that no node ever applies a lower
     value after a higher one. Returns the number of times that the gateway changed."""
-    draws = Draws(seed)
+    draws = RandomDraws(seed)
     house = House(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
     broker = house.broker
     applied = {number: [0] for number in house.nodes}
@@ -282,7 +282,7 @@ def test_oversized_packet_is_not_buffered():
 
 
 def test_random_bytes_from_the_broker_only_end_the_connection():
-    draws = Draws(1)
+    draws = RandomDraws(1)
     starts = (
         b"",
         b"\0\0",

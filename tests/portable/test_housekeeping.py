@@ -46,13 +46,13 @@ def test_after_a_minute_crashes_are_forgotten_once():
     assert hardware.forgets == 1
 
 
-class Radio:
+class CountingRadio:
     received = 0
     is_silent = False
 
 
 def test_a_radio_that_sends_nothing_is_noticed_at_once():
-    radio = Radio()
+    radio = CountingRadio()
     check = RadioCheck(radio)
     assert check.failure(1000) is None
     radio.is_silent = True
@@ -60,7 +60,7 @@ def test_a_radio_that_sends_nothing_is_noticed_at_once():
 
 
 def test_a_node_that_hears_nobody_restarts_once():
-    radio = Radio()
+    radio = CountingRadio()
     check = RadioCheck(radio)
     for now_ms in range(0, 86_400_000, 60_000):
         assert check.failure(now_ms) is None, "no cluster was there since it has started"

@@ -17,7 +17,7 @@ _PERIOD_MS = 2000
 LEADS, FOLLOWS, CAMPAIGNS, ALONE = [pattern for _, pattern in PATTERNS]
 
 
-class Raft:
+class FakeRaft:
     """What the LED shows of a `raft.core.Raft`."""
 
     def __init__(self, role=FOLLOWER, leader=2, standing=VOTER):
@@ -53,13 +53,13 @@ def test_each_state_has_its_pattern():
 
 def test_the_pattern_follows_the_state_of_the_member():
     for raft, pattern in (
-        (Raft(LEADER, 1), LEADS),
-        (Raft(), FOLLOWS),
-        (Raft(standing=LEARNER), FOLLOWS),
-        (Raft(leader=NOBODY), ALONE),
-        (Raft(CANDIDATE, NOBODY), CAMPAIGNS),
-        (Raft(PRE_CANDIDATE, NOBODY), CAMPAIGNS),
-        (Raft(standing=REMOVED), ALONE),
+        (FakeRaft(LEADER, 1), LEADS),
+        (FakeRaft(), FOLLOWS),
+        (FakeRaft(standing=LEARNER), FOLLOWS),
+        (FakeRaft(leader=NOBODY), ALONE),
+        (FakeRaft(CANDIDATE, NOBODY), CAMPAIGNS),
+        (FakeRaft(PRE_CANDIDATE, NOBODY), CAMPAIGNS),
+        (FakeRaft(standing=REMOVED), ALONE),
     ):
         assert pattern_of(raft, True) == pattern, (raft.role, pattern)
         assert pattern_of(raft, False) == ALONE
@@ -68,11 +68,11 @@ def test_the_pattern_follows_the_state_of_the_member():
 def test_the_led_is_switched_only_when_it_changes():
     switched = []
     led = Led(switched.append)
-    follower = Raft()
+    follower = FakeRaft()
     for ms in range(2 * _PERIOD_MS):
         led.show(follower, Joined(), ms)
     assert switched == [True, False, True, False]
-    leader = Raft(LEADER, 1)
+    leader = FakeRaft(LEADER, 1)
     for ms in range(_PERIOD_MS):
         led.show(leader, Joined(), ms)
     assert switched[4:] == [True]

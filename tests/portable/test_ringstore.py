@@ -5,7 +5,7 @@ from raftnow.firmware.storage.ringstore import RingStore
 from raftnow.firmware.storage.store import JournalDamaged
 from raftnow.raft.log import Log
 from raftnow.raft.snapshot import Snapshot
-from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, PowerCut
+from raftnow.tools.sim.memory_flash import ERASED, SECTOR, FlashPowerCut, MemoryFlash
 from raftnow.tools.sim.rng import Rng
 from tests.portable.network import raises
 
@@ -301,7 +301,7 @@ class HalfErasing(MemoryFlash):
         if op != 6 or not self.cut_at:
             return super().ioctl(op, arg)
         self.image[arg * SECTOR + 12 : arg * SECTOR + 100] = ERASED[:88]
-        raise PowerCut()
+        raise FlashPowerCut()
 
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
@@ -315,7 +315,7 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     chip.cut_at = 1_000_000
     for _ in range(8):
-        raises(PowerCut, journal.store.background_erase)
+        raises(FlashPowerCut, journal.store.background_erase)
         chip.cut_at = 0
         journal, found = opened(chip)
         assert found.term == 400
@@ -366,7 +366,7 @@ def test_an_incomplete_state_is_removed_from_its_newest_sector_on():
         chip.cut_at = 1 + seed % 5
         try:
             opened(chip)
-        except PowerCut:
+        except FlashPowerCut:
             pass
         chip.power_on()
         assert opened(chip)[1].term == 9

@@ -31,7 +31,7 @@ CLIENT_ID = 0xE5
 CLIENT = client_name(CLIENT_ID, 77, 1)
 
 
-class Radio:
+class FakeRadio:
     """`inbox`: frames that this node will receive; `send` is called with each that it says."""
 
     def __init__(self, send):
@@ -69,7 +69,7 @@ class DriverNode:
     def boot(self):
         self.boots += 1
         self.store = MemoryStore(self.store.image)
-        self.radio = Radio(lambda view: self.testbed.said(self.number, bytes(view)))
+        self.radio = FakeRadio(lambda view: self.testbed.said(self.number, bytes(view)))
         self.drawn = 0
         testbed = self.testbed
         faults = None

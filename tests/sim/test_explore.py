@@ -12,7 +12,7 @@ from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBOD
 from raftnow.raft.wire import FREE_IN_APPEND
 from rigs import __main__ as rigs
 from rigs.explore import model
-from rigs.explore.model import Model, dump, load
+from rigs.explore.model import StateSpace, dump, load
 from rigs.explore.search import explore
 
 
@@ -21,8 +21,8 @@ def run(budget, **options):
 
 
 def states_of(budget, steps):
-    """(Model, state) for the states of some hundred random steps."""
-    explored = Model(budget)
+    """(StateSpace, state) for the states of some hundred random steps."""
+    explored = StateSpace(budget)
     state = load(explored.initial())
     dice = Random(1)
     for _ in range(steps):
@@ -39,7 +39,7 @@ def test_a_state_contains_everything_about_a_core():
     budget = dict.fromkeys(model.KINDS, 200)
     roles = set()
     for explored, state in states_of(budget, 400):
-        fresh = Model(budget)
+        fresh = StateSpace(budget)
         explored.check_progress(state)
         for action in fresh.actions(state):
             assert explored.successors(state, action) == fresh.successors(state, action), action
@@ -116,7 +116,7 @@ def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
 
 def logs():
     """Every log with the terms 1 to 3, and up to five entries after the first one."""
-    first = (1, CONFIGURATION, Model({}).cores[1].configuration.encode())
+    first = (1, CONFIGURATION, StateSpace({}).cores[1].configuration.encode())
     for count in range(6):
         for terms in combinations_with_replacement((1, 2, 3), count):
             yield first, *[(term, COMMAND, b"") for term in terms]
@@ -133,7 +133,7 @@ def match(one, other):
 def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
     """With small frames, a retransmission takes several; only the last one asks for an answer."""
     monkeypatch.setattr(replication, "FREE_IN_APPEND", free)
-    explored = Model({})
+    explored = StateSpace({})
     leader, follower = explored.cores[1], explored.cores[2]
     for one, other in product(logs(), repeat=2):
         if match(one, other):

@@ -45,9 +45,9 @@ class ErasesAtOnce(RingStore):
     "store,says", [(MarksFirst, "damaged"), (LeavesNothing, "not "), (ErasesAtOnce, "not ")]
 )
 def test_a_store_that_is_wrong_is_noticed(store, says):
-    class Ring(powercuts.Ring):
+    class MutatedRing(powercuts.JournalOnFlash):
         def open(self):
             return store(self.chip)
 
-    lost = [powercuts.check_run(Ring, seed)[2] or "" for seed in range(1, 9)]
+    lost = [powercuts.check_run(MutatedRing, seed)[2] or "" for seed in range(1, 9)]
     assert any(says in text for text in lost), lost

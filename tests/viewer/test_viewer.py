@@ -17,7 +17,7 @@ from raftnow.host_ui.client import client as client_module
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.status import Status
+from raftnow.host_ui.viewer.status import StatusMonitor
 from raftnow.host_ui.viewer.tables import FACTS
 from raftnow.host_ui.viewer.window import Window
 from raftnow.raft.auth import cluster_hash
@@ -250,10 +250,12 @@ def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
 
 
 def simulated_status():
-    """The Status of a demo, and its Subscription."""
+    """The StatusMonitor of a demo, and its Subscription."""
     subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0)
     client = SimpleNamespace(other_versions={}, subscription=subscription)
-    return Status(SimpleNamespace(diagnosis=str, client=client), simulated=True), subscription
+    return StatusMonitor(
+        SimpleNamespace(diagnosis=str, client=client), simulated=True
+    ), subscription
 
 
 def test_rejected_frames_are_reported_for_five_seconds():

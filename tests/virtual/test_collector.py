@@ -121,7 +121,7 @@ def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
     demo.boards.kill("usb")
 
 
-class Air:
+class FakeAir:
     """The radio of a collector, and its UDP socket."""
 
     channel, ticks_ms = 1, 0
@@ -147,10 +147,10 @@ class Air:
 
 @pytest.fixture
 def air():
-    return Air()
+    return FakeAir()
 
 
-class Network:
+class FakeUdp:
     """A collector, and clients on hosts that have the secret."""
 
     def __init__(self, air):
@@ -174,7 +174,7 @@ class Network:
 
 
 def test_hosts_hear_each_other(air):
-    network = Network(air)
+    network = FakeUdp(air)
     at_member, at_other = ("10.0.0.2", 5), ("10.0.0.1", 5)
     heartbeat = bytes([0x10, APPEND, 0, 0, 3]) + bytes(30)
     member = network.subscribe(at_member)[0]
@@ -188,7 +188,7 @@ def test_hosts_hear_each_other(air):
 
 
 def test_a_further_client_ends_no_subscription(air):
-    network = Network(air)
+    network = FakeUdp(air)
     addresses = [("10.0.0.1", port) for port in range(protocol.SUBSCRIBERS_MAX + 1)]
     subscriptions = [network.subscribe(address) for address in addresses]
     assert [told[3] for _, told in subscriptions[:-1]] == [
@@ -202,7 +202,7 @@ def test_a_further_client_ends_no_subscription(air):
 def test_strangers_are_not_served_and_get_no_long_answers(air):
     """They do not have the secret, but all recorded datagrams of the owner, and may use his
     address."""
-    network = Network(air)
+    network = FakeUdp(air)
     owner, at_owner, at_thief = Subscription(SECRET, b"mine"), ("10.0.0.1", 5), ("10.0.0.9", 5)
     [(asked, _)] = network.hears((owner.subscribe(), at_owner))
     owner.challenged(asked)
@@ -232,7 +232,7 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
 
 
 def test_a_delayed_datagram_is_rejected(air):
-    network = Network(air)
+    network = FakeUdp(air)
     address = ("10.0.0.1", 5)
     subscription, _ = network.subscribe(address)
     held = subscription.send(bytes(35))
@@ -247,7 +247,7 @@ def test_a_delayed_datagram_is_rejected(air):
 
 def test_a_stolen_signature_gives_no_second_subscription(air):
     """A stranger has the client sign the collector's nonces for many addresses."""
-    network = Network(air)
+    network = FakeUdp(air)
     client = Subscription(SECRET, b"mine")
     for port in range(protocol.SUBSCRIBERS_MAX + 1):
         address = ("10.0.0.9", port)

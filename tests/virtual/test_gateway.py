@@ -7,7 +7,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import status
 from rigs.virtual.cluster import VirtualCluster
-from rigs.virtual.mqtt import Broker, Person, until
+from rigs.virtual.mqtt import Mosquitto, MqttUser, until
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "broker")]
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "broker")]
 
 @pytest.fixture
 def broker(tmp_path):
-    broker = Broker(tmp_path)
+    broker = Mosquitto(tmp_path)
     yield broker
     broker.kill()
 
@@ -26,7 +26,7 @@ def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
         VirtualCluster("served", 3, gateway=gateway) as running,
         Link.to(running.cluster) as link,
     ):
-        person = Person(broker, "served")
+        person = MqttUser(broker, "served")
         person.until(lambda: person.last("database/lamp") == "0")
         assert person.last("online") == "online"
         person.want("lamp", "1")
@@ -46,5 +46,5 @@ def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
         broker.kill()
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
         broker.start()
-        person = Person(broker, "served")
+        person = MqttUser(broker, "served")
         person.until(lambda: person.last("database/2") == "34")

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 NODES = (1, 2, 3)
 
 
-class Site(VirtualCluster):
+class PatchSite(VirtualCluster):
     """`folder`: for copies of the sources."""
 
     def __init__(self, folder):
@@ -51,7 +51,7 @@ class Site(VirtualCluster):
 
 def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
     steps = []
-    with Site(tmp_path) as site, Link.to(site.cluster) as link:
+    with PatchSite(tmp_path) as site, Link.to(site.cluster) as link:
         link.wait_leader(WAIT_S)
         good, bad = site.changed("good", "print('MENDED')"), site.changed("bad", "self.none()")
         patch.update(link, steps.append, good)
@@ -83,7 +83,7 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
 
 def test_a_patch_with_which_no_leader_is_found_is_given_up(tmp_path):
     """Otherwise, it could not be removed by radio."""
-    with Site(tmp_path) as site, Link.to(site.cluster) as link:
+    with PatchSite(tmp_path) as site, Link.to(site.cluster) as link:
         link.wait_leader(WAIT_S)
         head = "    def send(self, frame):\n"
         mute = site.changed("mute", "return True", "firmware/radio/espnow.py", head)

@@ -68,7 +68,7 @@ def heat(me):
 }
 
 
-class Site(VirtualCluster):
+class PushSite(VirtualCluster):
     def __init__(self, folder):
         super().__init__("test-push", nodes=3)
         self.folder = folder
@@ -97,7 +97,7 @@ class Site(VirtualCluster):
 
 @pytest.fixture
 def site(tmp_path):
-    with Site(tmp_path) as site:
+    with PushSite(tmp_path) as site:
         yield site
 
 

@@ -32,14 +32,14 @@ def boards(tmp_path):
 
 
 def start(boards, name, **options):
-    """A board at the prompt, where `r` is a firmware.radio.espnow.Radio."""
+    """A board at the prompt, where `r` is a firmware.radio.espnow.EspNowRadio."""
     boards.add(name, modules=modules(), **options)
     boards.start(name)
     boards.wait_for(name, ">>> ")
     for line in (
         "import time",
-        "from raftnow.firmware.radio.espnow import Radio",
-        "r=Radio(6)",
+        "from raftnow.firmware.radio.espnow import EspNowRadio",
+        "r=EspNowRadio(6)",
         FRAME,
     ):
         boards.ask(name, line)
@@ -54,7 +54,7 @@ def test_the_radio_uses_the_power_of_the_config(boards):
     start(boards, "A")
     power = "import network; network.WLAN(0).config('txpower')"
     assert answer(boards, "A", power) == "20.0"
-    boards.ask("A", "r=Radio(6, txpower=8)")
+    boards.ask("A", "r=EspNowRadio(6, txpower=8)")
     assert answer(boards, "A", power) == "7.0", "the chip has steps of its own"
 
 
@@ -64,7 +64,7 @@ def test_the_radio_uses_the_power_of_the_config(boards):
 )
 def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(boards, rate, has_eui64, sent_at):
     start(boards, "A", has_eui64=bool(has_eui64))
-    boards.ask("A", "r=Radio(6, rate=%r); r.send(f); time.sleep_ms(50)" % rate)
+    boards.ask("A", "r=EspNowRadio(6, rate=%r); r.send(f); time.sleep_ms(50)" % rate)
     (station,) = boards.air.call("stats")["stations"].values()
     assert station["airtime_us"] == airtime_us(40, sent_at)
 

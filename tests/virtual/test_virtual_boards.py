@@ -61,7 +61,7 @@ def alive(pid):
 def test_a_program_clears_bits_and_an_erase_sets_them_in_steps(tmp_path, monkeypatch):
     """If the process dies meanwhile, the sector is torn, as on a chip."""
     image.create(tmp_path / "flash")
-    flash = nor.Flash(tmp_path / "flash", erase_us=16)
+    flash = nor.NorFlash(tmp_path / "flash", erase_us=16)
     at, sector, seen = JOURNAL.address, bytearray(4096), []
 
     def sleep(_):
@@ -128,7 +128,7 @@ def test_main_is_skipped_when_boot_raises(boards):
 
 def test_damaged_file_system_stops_the_board(boards):
     boards.add("board", files={"main.py": "print('main')\n"})
-    flash = nor.Flash(boards.image("board"))
+    flash = nor.NorFlash(boards.image("board"))
     flash.program(JOURNAL.end, bytes(8192))
     flash.close()
     boards.start("board")

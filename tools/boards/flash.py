@@ -34,7 +34,7 @@ _START_S = 30  # who sleeps for less than that is caught awake
 _CONSOLE_S = 5  # a board that does not start says the same again and again
 
 
-class Flash:
+class Flasher:
     """One run. `path`: the cluster file, made if there is none. `reporter`:
     tools.boards.reporter.ConsoleReporter, or what has its methods.
 

@@ -13,7 +13,7 @@ import esp32
 from raftnow.firmware.clock import Clock
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
-from raftnow.firmware.radio.espnow import Radio, random_below
+from raftnow.firmware.radio.espnow import EspNowRadio, random_below
 from raftnow.firmware.storage import ringstore
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.store import Store
@@ -66,7 +66,7 @@ class _Identity:
         pass
 
 
-radio = Radio(1)
+radio = EspNowRadio(1)
 driver = Driver(
     Config(_OWN),
     radio=radio,

@@ -16,7 +16,7 @@ _ENTRY = struct.Struct("<2sBBII16sI")
 _ENTRY_MAGIC, _CHECKSUM_MAGIC = b"\xaaP", b"\xeb\xeb"
 
 
-class Partition(NamedTuple):
+class PartitionEntry(NamedTuple):
     """One entry of the table. `address` and `size` are in bytes."""
 
     type: int
@@ -32,20 +32,20 @@ class Partition(NamedTuple):
 
 
 _SYSTEM = (
-    Partition(TYPE_DATA, _SUBTYPE_NVS, 0x9000, 0x6000, "nvs"),
-    Partition(TYPE_DATA, _SUBTYPE_PHY, 0xF000, 0x1000, "phy_init"),
+    PartitionEntry(TYPE_DATA, _SUBTYPE_NVS, 0x9000, 0x6000, "nvs"),
+    PartitionEntry(TYPE_DATA, _SUBTYPE_PHY, 0xF000, 0x1000, "phy_init"),
 )
-STOCK_APPLICATION = Partition(TYPE_APP, _SUBTYPE_FACTORY, 0x10000, 0x1F0000, "factory")
+STOCK_APPLICATION = PartitionEntry(TYPE_APP, _SUBTYPE_FACTORY, 0x10000, 0x1F0000, "factory")
 # The official ESP32-C6 application leaves only 160 KB of the stock partition for frozen modules.
 APPLICATION = STOCK_APPLICATION._replace(size=STOCK_APPLICATION.size + 256 * 1024)
 # It must follow the application directly: MicroPython's file system begins after the last entry.
-JOURNAL = Partition(TYPE_DATA, _SUBTYPE_JOURNAL, APPLICATION.end, 256 * 1024, "raft")
+JOURNAL = PartitionEntry(TYPE_DATA, _SUBTYPE_JOURNAL, APPLICATION.end, 256 * 1024, "raft")
 
 STOCK = (*_SYSTEM, STOCK_APPLICATION)  # the table of the official images, on all chips
 RAFTNOW = (*_SYSTEM, APPLICATION, JOURNAL)  # the table that we write
 
 
-def pack(partitions: Iterable[Partition]) -> bytes:
+def pack(partitions: Iterable[PartitionEntry]) -> bytes:
     """Encode a table, with its MD5 entry. The result is TABLE_BYTES long."""
     entries = b"".join(
         _ENTRY.pack(_ENTRY_MAGIC, *partition[:4], partition.label.encode(), 0)
@@ -55,20 +55,20 @@ def pack(partitions: Iterable[Partition]) -> bytes:
     return (entries + checksum).ljust(TABLE_BYTES, b"\xff")
 
 
-def unpack(table: bytes) -> list[Partition]:
+def unpack(table: bytes) -> list[PartitionEntry]:
     """Decode the TABLE_BYTES of a table. The result is empty if they hold no table."""
     partitions = []
     for magic, kind, subtype, offset, size, label, _ in _ENTRY.iter_unpack(table):
         if magic != _ENTRY_MAGIC:
             break
         name = label.rstrip(b"\0").decode(errors="replace")
-        partitions.append(Partition(kind, subtype, offset, size, name))
+        partitions.append(PartitionEntry(kind, subtype, offset, size, name))
     return partitions
 
 
-def with_file_system(partitions: Iterable[Partition]) -> list[Partition]:
+def with_file_system(partitions: Iterable[PartitionEntry]) -> list[PartitionEntry]:
     """Add `vfs`, as MicroPython does at boot: it takes the rest of the flash, here of the smallest
     one that we support."""
     partitions = list(partitions)
     end = max(partition.end for partition in partitions)
-    return [*partitions, Partition(TYPE_DATA, _SUBTYPE_VFS, end, MIN_FLASH_BYTES - end, "vfs")]
+    return [*partitions, PartitionEntry(TYPE_DATA, _SUBTYPE_VFS, end, MIN_FLASH_BYTES - end, "vfs")]

@@ -16,7 +16,7 @@ REACHABLE_MS = 3000  # a board that works is heard more often than this
 
 
 class AtPort:
-    """A board of `cluster` at a Port, for `rolling`. `run`, a tools.boards.flash.Flash, installs
+    """A board of `cluster` at a Port, for `rolling`. `run`, a tools.boards.flash.Flasher, installs
     its firmware."""
 
     def __init__(self, port, cluster, run):

@@ -138,7 +138,7 @@ def rotate_secret(
     loaded = Cluster.load(cluster)
     chosen = ports.choose(port, True, cluster)
     with ConsoleReporter() as reporter:
-        run = module.Flash(cluster, reporter)
+        run = module.Flasher(cluster, reporter)
         boards = [AtPort(port, loaded, run) for port in chosen]
         run_rotation(cluster, boards, lambda text: reporter.info(loaded.name, text), lost or ())
 

@@ -65,7 +65,7 @@ def flash(
         return
     chosen = ports.choose(port, every)
     with ConsoleReporter(yes) as reporter:
-        run = module.Flash(cluster, reporter, image, role, app)
+        run = module.Flasher(cluster, reporter, image, role, app)
         ok = run.run(chosen)
     if ok and app and 0 in [board.id for board in Cluster.load(cluster).boards]:  # a collector
         text = "if the cluster has an app from 'raftnow app push', it still runs that one:"
@@ -103,7 +103,7 @@ def update(
     loaded = Cluster.load(cluster)
     chosen = ports.choose(port, every, cluster)
     with ConsoleReporter() as reporter, Link.to(loaded) as link:
-        run = module.Flash(cluster, reporter, image)
+        run = module.Flasher(cluster, reporter, image)
         boards = [updates.AtPort(port, loaded, run) for port in chosen]
         updates.rolling(link, boards, lambda text: reporter.info(loaded.name, text))
 

@@ -72,7 +72,7 @@ def _unload() -> dict[str, ModuleType]:
     return {name: sys.modules.pop(name) for name in names}
 
 
-class Scene:
+class BugControls:
     """What a bug's `show` can do to the nodes of `cluster`; `link` is a client."""
 
     def __init__(self, cluster, link, ended):
@@ -262,7 +262,7 @@ class BrokenDemo(Demo):
 
     def _show(self):
         with Link.to(self.cluster) as link:
-            scene = Scene(self.cluster, link, self._shown)
+            scene = BugControls(self.cluster, link, self._shown)
             while not self._shown.is_set():
                 with contextlib.suppress(
                     LinkError

@@ -24,8 +24,8 @@ _ACTIONS = (
 )  # methods of LiveWorld for people
 
 
-class Radio:
-    """The collector's radio in `world`, with the methods of firmware.radio.espnow.Radio."""
+class CollectorRadio:
+    """The collector's radio in `world`, with the methods of firmware.radio.espnow.EspNowRadio."""
 
     def __init__(self, world: LiveWorld):
         self.frame = bytearray(FRAME_MAX)
@@ -63,7 +63,7 @@ class SimulatedCollector(Collector):
 
     def __init__(self, cluster: Cluster, world: LiveWorld, udp):
         names = [cluster_hash(cluster.title)]
-        super().__init__(Radio(world), udp, cluster.discovery_key, names, os.urandom)
+        super().__init__(CollectorRadio(world), udp, cluster.discovery_key, names, os.urandom)
         self._world = world
         self._shown: tuple[dict, float] | None = None  # the nodes and the speed, as last sent
         self._show_at_s = 0.0

@@ -29,7 +29,7 @@ def gateway_settings_at(broker: str) -> dict:
     return gateway_settings(address, port, **user)
 
 
-class Router:
+class SimulatedRouter:
     """Instead of firmware.gateway.wifi.Router, for a simulated `node`."""
 
     def __init__(self, node):

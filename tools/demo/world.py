@@ -43,9 +43,9 @@ class LiveNode(SimulatedNode):
     def new_router(self):
         if self.config.gateway is None:
             return None
-        from raftnow.tools.demo.gateway import Router
+        from raftnow.tools.demo.gateway import SimulatedRouter
 
-        return Router(self)
+        return SimulatedRouter(self)
 
     def run_app(self, driver):
         """Run the app for a moment, and the connection to the MQTT broker."""

@@ -21,7 +21,7 @@ from raftnow.tools.install import webserial
 FILE, APP_FILE = Path("cluster.toml"), Path("app.py")
 
 
-class Flash(flash.Flash):
+class BrowserFlasher(flash.Flasher):
     """Takes the images from the web server of the page."""
 
     def ours(self, kind):
@@ -91,7 +91,7 @@ class Installer:
             APP_FILE.write_text(source)
             app = APP_FILE if source.strip() else None
             reporter = BrowserReporter()
-            if not Flash(FILE, reporter, None, role, app).run([Port(webserial.NAME)]):
+            if not BrowserFlasher(FILE, reporter, None, role, app).run([Port(webserial.NAME)]):
                 raise BoardError(reporter.last)
 
         return _told(run)

@@ -65,7 +65,7 @@ class Proposal:
 
 
 @dataclass(eq=False)
-class Reading:
+class SimulatedRead:
     """A read of the whole database and its result: `code` is None until the node has answered."""
 
     node: int
@@ -89,7 +89,7 @@ class Actions:
     nodes: dict[int, SimulatedNode]
     clients: list[SimulatedClient]
     proposals: list[Proposal]
-    readings: list[Reading]
+    readings: list[SimulatedRead]
     sent: deque[bytes]
     held: dict[int, tuple[int, list]]
     at: Callable[[int, Callable, Any], None]
@@ -197,11 +197,11 @@ class Actions:
         return proposal
 
     @action("read A", "read A LEVEL")
-    def read(self, me: int, level: int = LINEARIZABLE) -> Reading:
+    def read(self, me: int, level: int = LINEARIZABLE) -> SimulatedRead:
         """The app on the node reads the database as of now. `by lease`: the leader's lease
         proves that it is current. `as it is`: what the node has applied, which may be old."""
         node = self.nodes[me]
-        reading = Reading(me, node.boots, level, self.now_us)
+        reading = SimulatedRead(me, node.boots, level, self.now_us)
         self.readings.append(reading)
         floor = self.checks.told_index
 

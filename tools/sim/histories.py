@@ -4,7 +4,7 @@ The checks in tools.sim.checks look inside the nodes; this one sees only what cl
 """
 
 from raftnow.host_ui.client.database import parsed_command
-from raftnow.host_ui.model.linearizable import History, Operation, check
+from raftnow.host_ui.model.linearizable import Operation, OperationHistory, check
 from raftnow.raft.message import COMMITTED, INDETERMINATE, REJECTED
 
 LINEARIZABILITY = "linearizability"  # the name of the property
@@ -13,7 +13,7 @@ _STATES = 5000  # the checker gives up after so many; it finds violations much e
 
 def history_of(world):
     """The History of all changes and reads in `world` so far."""
-    told = History()
+    told = OperationHistory()
     for proposal in world.proposals:
         spelled = parsed_command(proposal.command)
         if spelled is not None:

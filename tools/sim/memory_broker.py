@@ -22,8 +22,8 @@ def is_legal_topic(topic: str) -> bool:
     return True
 
 
-class Router:
-    """The Wi-Fi of one node, and its way into the home. `broker`: the Broker that is there;
+class MemoryRouter:
+    """The Wi-Fi of one node, and its way into the home. `broker`: the MemoryBroker that is there;
     `clock()`: ms. Whoever looks for the router does not hear the cluster meanwhile."""
 
     def __init__(self, broker, clock):
@@ -74,7 +74,7 @@ class Router:
         return _Stream(self.broker)
 
 
-class Broker:
+class MemoryBroker:
     """`kept`: {topic: text} that is retained; `reason`: why it lets nobody in, 0: it does;
     `rejection`: why the router does not; `clock()`: ms."""
 

@@ -2,7 +2,7 @@
 clear bits, until the sector is erased. A littlefs can be mounted on it.
 
 A power cut comes in the middle of a write or erase, the `cut_at`th from now on: it is done in part,
-PowerCut is raised, and from then on nothing changes any more.
+FlashPowerCut is raised, and from then on nothing changes any more.
 """
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
@@ -20,7 +20,7 @@ BURST = 64  # bytes that ESP-IDF writes at a time
 ERASED = b"\xff" * SECTOR
 
 
-class PowerCut(Exception):
+class FlashPowerCut(Exception):
     """The power was cut in the middle of an operation."""
 
 
@@ -83,7 +83,7 @@ class MemoryFlash:
 
     def _do(self, operation):
         if self.is_off:
-            raise PowerCut()
+            raise FlashPowerCut()
         self.operations += 1
         if operation[1] is None:
             self.erases += 1
@@ -94,7 +94,7 @@ class MemoryFlash:
             if not self.cut_at:
                 self.is_off = True
                 do_partly(self.image, operation, self._rng, self.weak)
-                raise PowerCut()
+                raise FlashPowerCut()
         do(self.image, operation, self.weak)
 
 

@@ -475,7 +475,8 @@ class SimulatedNode:
         take(message, length, now_ms)
 
     def counts(self):
-        """The counters of firmware.radio.espnow.Radio. Most of its errors do not happen here."""
+        """The counters of firmware.radio.espnow.EspNowRadio. Most of its errors do not happen
+        here."""
         return 0, self.rxbuf_drops, 0, 0, 0, 0, 0
 
     def waiting_frames(self):

@@ -1,7 +1,7 @@
 """Records the frames of a simulated cluster, for the viewer."""
 
 from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model.logs import Log
+from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.timeline import Live
@@ -24,7 +24,7 @@ class Recorder:
         now_ms = world.now_us // 1000
         self.live = Live(config.cluster, now_ms)
         for me, node in world.nodes.items():
-            log = Log.piece(0, 0, node.durable.terms)
+            log = ObservedLog.piece(0, 0, node.durable.terms)
             known = NodeState(me, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
             known.last_index = known.durable_index = log.last
             self.live.model.nodes[me] = known

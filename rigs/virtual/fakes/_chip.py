@@ -105,7 +105,7 @@ def panic():
     end("panic")
 
 
-class Link:
+class AirLink:
     """The socket to the air process (airlink.py)."""
 
     def __init__(self, port, mac):

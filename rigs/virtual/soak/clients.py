@@ -8,7 +8,7 @@ import time
 from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
-from raftnow.host_ui.model.linearizable import History, Operation
+from raftnow.host_ui.model.linearizable import Operation, OperationHistory
 from raftnow.raft.database import Database
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 
@@ -30,7 +30,7 @@ class Notes:
     """The history of all requests, and values that all clients share."""
 
     def __init__(self):
-        self.history = History()
+        self.history = OperationHistory()
         self.seen = Database().values  # key -> the last value that any client has seen
         self._value = 0
         self._boots = {}  # (node, incarnation, epoch) -> its number in the history
