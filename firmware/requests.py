@@ -26,7 +26,7 @@ class Requests:
         gateway: A firmware.gateway.gateway.Gateway, or None.
         neighbours: A firmware.radio.neighbours.Neighbours.
         faults: A firmware.faults.Faults, or None.
-        store: The journal's firmware.storage.store.Store.
+        storage: The journal's firmware.storage.base.JournalStorage.
         encode_counts: Returns the node's frame counters, encoded by firmware.health.counts.
     """
 
@@ -40,7 +40,7 @@ class Requests:
         gateway,
         neighbours,
         faults,
-        store,
+        storage,
         encode_counts,
     ):
         self._replica = replica
@@ -50,7 +50,7 @@ class Requests:
         self._gateway = gateway
         self._neighbours = neighbours
         self._faults = faults
-        self._store = store
+        self._storage = storage
         self._encode_counts = encode_counts
         # the client whose admin request was accepted last, and that admin request's number
         self._accepted = None
@@ -131,7 +131,7 @@ class Requests:
         if part == admin.MEMBERS:
             image = self._replica.raft.configuration.encode()
         elif part == admin.WEAR:
-            image = counts.encode_wear(self._store, self._status.uptime_s(now_ms))
+            image = counts.encode_wear(self._storage, self._status.uptime_s(now_ms))
         elif part == admin.COUNTS:
             image = self._encode_counts()
         elif part == admin.NEIGHBOURS:

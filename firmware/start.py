@@ -14,10 +14,10 @@ from raftnow.firmware.led import Led
 from raftnow.firmware.membership.identity import Identity
 from raftnow.firmware.node import Node
 from raftnow.firmware.radio.espnow import EspNowRadio, random_below
+from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.files import Files
 from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.ringstore import RingStore
-from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.firmware.storage.ring_storage import RingStorage
 
 _APPS = ("app.py", "app.mpy")
 
@@ -87,7 +87,7 @@ def member(config):
     driver = Driver(
         config,
         radio=faults or radio,
-        journal=Journal(RingStore(partition)),
+        journal=Journal(RingStorage(partition)),
         machine=config.new_machine(),
         identity=identity,
         files=Files(),

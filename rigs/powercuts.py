@@ -10,8 +10,8 @@ import time
 from binascii import crc32
 from functools import partial
 
+from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal, Recovered
-from raftnow.firmware.storage.store import JournalDamaged
 from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot
@@ -47,10 +47,10 @@ class JournalOnFlash:
         self.chip = chip
 
     def open(self):
-        """The journal's store, with what is on the chip."""
-        from raftnow.firmware.storage.ringstore import RingStore
+        """The journal's storage, with what is on the chip."""
+        from raftnow.firmware.storage.ring_storage import RingStorage
 
-        return RingStore(self.chip)
+        return RingStorage(self.chip)
 
     def damage(self, rng):
         """Flip a bit or destroy a sector; returns what was done."""
@@ -149,7 +149,7 @@ class JournalUser:
             self._take_snapshot()
             return
         else:
-            self._journal.store.background_erase()
+            self._journal.storage.background_erase()
             return
         self._sync()
         if self._journal.needs_compaction():

@@ -21,14 +21,14 @@ HEAP_BYTES = 4 << 20  # enough for tests with whole flash chips in memory
 ARGUMENTS_AT = 0x20000000
 # These tests take 6 seconds or more each in the emulated processor, so they are left out.
 SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
-SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ringstore"}
+SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
 SLOW |= {"peers", "snapshot"}
 # These need files or sockets, which are missing there.
 FILES = {"gateway", "gateway_faults", "crashes", "own_machine"}
 
 # The modules of the simulator that these tests import.
 STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]
-STAND_INS += ["sim/memory_flash.py", "sim/memory_store.py", "sim/memory_broker.py"]
+STAND_INS += ["sim/memory_flash.py", "sim/memory_storage.py", "sim/memory_broker.py"]
 
 START = b"""\
 import json, sys, uctypes

@@ -17,8 +17,8 @@ from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
 from raftnow.firmware.admin import MEMBERS
 from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.store import JournalDamaged
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.raft import membership, wire
@@ -28,7 +28,7 @@ from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VO
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.settings import Settings
-from raftnow.tools.sim.memory_store import MemoryStore
+from raftnow.tools.sim.memory_storage import MemoryStorage
 from raftnow.tools.sim.rng import Rng
 from tests.portable.testbed import SECRET, Testbed
 from tests.random_frames import RandomFrames
@@ -227,15 +227,15 @@ def test_a_name_that_cannot_be_written_leaves_the_file_as_it_was(tmp_path):
 
 def found_in(image):
     """What a journal recovers from `image`, as a tuple. Raises JournalDamaged."""
-    found = Journal(MemoryStore(image)).recover()
+    found = Journal(MemoryStorage(image)).recover()
     return found.identity, found.term, found.vote, found.epoch, found.snapshot, found.entries
 
 
 @st.composite
 def journal(draw):
     """(image of a valid journal, [the end of each record])"""
-    store = MemoryStore()
-    notes = Journal(store)
+    storage = MemoryStorage()
+    notes = Journal(storage)
     notes.recover()
     ends = [0]
     term = index = 0
@@ -249,37 +249,37 @@ def journal(draw):
             index = draw(st.integers(1, index + 1))
             notes.entry(index, (term, COMMAND, draw(st.binary(max_size=9))))
         notes.sync()
-        ends.append(len(store.image))
-    return bytes(store.image), ends
+        ends.append(len(storage.image))
+    return bytes(storage.image), ends
 
 
 @given(journal(), st.data())
 @SMALL
 def test_a_journal_with_a_few_bytes_changed_is_damaged_or_as_it_was(written, data):
     image, ends = written
-    store = MemoryStore(data.draw(nearly(st.just(image))))
+    storage = MemoryStorage(data.draw(nearly(st.just(image))))
     try:
-        found = found_in(store.image)
+        found = found_in(storage.image)
     except JournalDamaged:
         return
     assert found in [found_in(image[:end]) for end in ends]
-    notes = Journal(store)
+    notes = Journal(storage)
     notes.recover()
     notes.hard_state(99, 3)
     notes.sync()
-    assert found_in(store.image) == (found[0], 99, 3, *found[3:])
+    assert found_in(storage.image) == (found[0], 99, 3, *found[3:])
 
 
 class AnyRecord(Journal):
     """Writes complete records with any type and contents."""
 
     def record(self, kind, payload):
-        store = MemoryStore()
-        probe = Journal(store)
+        storage = MemoryStorage()
+        probe = Journal(storage)
         probe.recover()
         probe.epoch(0x2A2B2C2D)
         probe.sync()
-        at = store.image.find(b"\x2d\x2c\x2b\x2a")  # where a payload begins
+        at = storage.image.find(b"\x2d\x2c\x2b\x2a")  # where a payload begins
         self._buf[at : at + len(payload)] = payload
         self._append(kind, len(payload))
 
@@ -294,13 +294,13 @@ class AnyRecord(Journal):
     ],
 )
 def test_a_whole_record_that_nobody_writes_is_damage(kind, payload, why):
-    store = MemoryStore()
-    notes = AnyRecord(store)
+    storage = MemoryStorage()
+    notes = AnyRecord(storage)
     notes.recover()
     notes.record(kind, payload)
     notes.sync()
     with pytest.raises(JournalDamaged, match=why):
-        found_in(store.image)
+        found_in(storage.image)
 
 
 # State machines, and what else is in a snapshot.
@@ -372,7 +372,7 @@ def test_a_nodes_memory_does_not_grow_with_what_it_hears():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
     testbed.boot(1)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
-    testbed[1].store.append = lambda record, sequence: None  # flash is not the heap's business
+    testbed[1].storage.append = lambda record, sequence: None  # flash is not the heap's business
 
     def turn():
         testbed.deliver_to(

@@ -45,23 +45,23 @@ def encode(codec_drops, driver_drops, radio):
     return _pack(numbers)
 
 
-def encode_wear(store, uptime_s):
-    """The numbers of WEAR for a `firmware.storage.store.Store`."""
+def encode_wear(storage, uptime_s):
+    """The numbers of WEAR for a `firmware.storage.base.JournalStorage`."""
     return _pack(
         (
-            store.years(uptime_s) or 0,
-            store.sectors,
-            store.ready,
-            store.dirty,
-            store.bad,
-            store.erases,
-            store.lifetime_erases(),
-            store.forced,
-            store.writes,
-            store.written,
-            store.saves,
-            store.save_ms,
-            store.save_ms_max,
+            storage.years(uptime_s) or 0,
+            storage.sectors,
+            storage.ready,
+            storage.dirty,
+            storage.bad,
+            storage.erases,
+            storage.lifetime_erases(),
+            storage.forced,
+            storage.writes,
+            storage.written,
+            storage.saves,
+            storage.save_ms,
+            storage.save_ms_max,
         )
     )
 

@@ -20,7 +20,7 @@ docs/inside.md has a drawing.
 from binascii import crc32
 from struct import pack_into, unpack_from
 
-from raftnow.firmware.storage.store import RECORD_MAX, JournalDamaged
+from raftnow.firmware.storage.base import RECORD_MAX, JournalDamaged
 from raftnow.raft.message import COUNTER_LIMIT, NOBODY, SHARED, const
 from raftnow.raft.snapshot import Snapshot
 
@@ -52,14 +52,14 @@ SIZES = {
 
 
 class Journal:
-    """Writes records to `store`, a `firmware.storage.store.Store`. They are durable when `sync`
-    returns.
+    """Writes records to `storage`, a `firmware.storage.base.JournalStorage`. They are durable when
+    `sync` returns.
 
     `generation`: of the cluster, as `recover` found it. It is saved with the next identity.
     """
 
-    def __init__(self, store):
-        self.store = store
+    def __init__(self, storage):
+        self.storage = storage
         self.generation = 1
         self._sequence = 0
         self._identity = None
@@ -72,9 +72,9 @@ class Journal:
         self._next = self._term = self._kind = 0
 
     def recover(self):
-        """Read the whole store; call this once, first. Returns a Recovered. Raises
+        """Read the whole storage; call this once, first. Returns a Recovered. Raises
         JournalDamaged."""
-        recovery = Recovery(self.store)
+        recovery = Recovery(self.storage)
         try:
             found = recovery.run()
         finally:
@@ -135,11 +135,11 @@ class Journal:
     def reset(self, member, incarnation, chip):
         """Replace everything by an empty journal with a new identity; returns when that is
         durable."""
-        self.store.discard()
+        self.storage.discard()
         self._begin()
         self.identity(member, incarnation, chip)
         self.epoch(1)
-        self.store.finish()
+        self.storage.finish()
 
     def snapshot(self, snapshot):
         """Write `snapshot`, which replaces the entries up to its index. Later entries stay only if
@@ -149,7 +149,7 @@ class Journal:
 
     def needs_compaction(self):
         """True if it is time to `rewrite` the journal, with or without a new snapshot."""
-        return self._identity is not None and self.store.needs_compaction()
+        return self._identity is not None and self.storage.needs_compaction()
 
     def rewrite(self, term, vote, snapshot, log):
         """Replace everything by `snapshot` (none if its index is 0) and the later entries of `log`;
@@ -164,10 +164,10 @@ class Journal:
         for index in range(snapshot.index + 1, log.last_index + 1):
             self.entry(index, log.entry(index))
         self._close()
-        self.store.finish()
+        self.storage.finish()
 
     def _begin(self):
-        self.store.begin()
+        self.storage.begin()
         self._sequence = self._end = 0
 
     def _piece(self, snapshot, offset):
@@ -191,12 +191,12 @@ class Journal:
         pack_into("<BBBHI", buf, 0, _MARK, _head_check(length, kind), kind, length, self._sequence)
         end = _HEAD + length
         pack_into("<I", buf, end, crc32(self._view[1:end]))
-        self.store.append(self._view[: end + _FOOT], self._sequence)
+        self.storage.append(self._view[: end + _FOOT], self._sequence)
 
     def sync(self):
         """Return when everything that was written is durable."""
         self._close()
-        self.store.sync()
+        self.storage.sync()
 
 
 def _head_check(length, kind):
@@ -226,33 +226,33 @@ class Recovered:
 
 
 class Recovery:
-    """Reads the journal in `store`, a `firmware.storage.store.Store`.
+    """Reads the journal in `storage`, a `firmware.storage.base.JournalStorage`.
 
     `generation` of the cluster and `sequence` number of the last record: as of what was read so
     far.
     """
 
-    def __init__(self, store):
-        self.store = store
+    def __init__(self, storage):
+        self.storage = storage
         self.generation = 1
         self.sequence = 0
         self._coming: bytearray | None = None  # a snapshot that is not complete yet
         self._coming_index = 0
 
     def run(self):
-        """Read the whole store. Returns a Recovered. Raises JournalDamaged."""
+        """Read the whole storage. Returns a Recovered. Raises JournalDamaged."""
         found = Recovered()
-        store = self.store
-        store.find()
+        storage = self.storage
+        storage.find()
         while True:
             torn_at = self._read_part(found)
-            before = store.next_part()
+            before = storage.next_part()
             if before is None:
                 break
             if before != self.sequence:
-                raise JournalDamaged("records are missing before %s" % store.location(0))
+                raise JournalDamaged("records are missing before %s" % storage.location(0))
         if torn_at is not None:
-            store.cut(torn_at)
+            storage.cut(torn_at)
         return found
 
     def _read_part(self, found):
@@ -260,7 +260,7 @@ class Recovery:
         none."""
         at = 0
         while True:
-            head = self.store.read(_HEAD)
+            head = self.storage.read(_HEAD)
             if not head:
                 return None
             size = self._read_record(head, found, at)
@@ -271,34 +271,34 @@ class Recovery:
     def _read_record(self, head, found, at):
         """Read the record at byte `at`, which begins with `head`. Returns its size, 0 if it is
         torn."""
-        store = self.store
+        storage = self.storage
         is_short = len(head) < _HEAD
         rest = b""
         if not is_short:
             mark, check, kind, length, sequence = unpack_from("<BBBHI", head)
             if check == _head_check(length, kind) and length <= _PAYLOAD_MAX:
-                rest = store.read(length + _FOOT)
+                rest = storage.read(length + _FOOT)
                 is_short = len(rest) < length + _FOOT
         if not rest or is_short or _crc(head, rest, length) != unpack_from("<I", rest, length)[0]:
-            if store.is_torn(at, is_short):
+            if storage.is_torn(at, is_short):
                 return 0
-            raise JournalDamaged("the record at %s is damaged" % store.location(at))
+            raise JournalDamaged("the record at %s is damaged" % storage.location(at))
         if sequence != self.sequence + 1:
-            raise JournalDamaged("records are missing before %s" % store.location(at))
+            raise JournalDamaged("records are missing before %s" % storage.location(at))
         self.sequence = sequence
         self._restore(kind, rest[:length], found, at)
         if mark != _MARK:
-            store.mark(at)
+            storage.mark(at)
         return _HEAD + length + _FOOT
 
     def _restore(self, kind, payload, found, at):
         if kind not in SIZES:
-            raise JournalDamaged("unknown record type %d at %s" % (kind, self.store.location(at)))
+            raise JournalDamaged("unknown record type %d at %s" % (kind, self.storage.location(at)))
         least, most = SIZES[kind]
         if not least <= len(payload) <= most:
             raise JournalDamaged(
                 "the record at %s has %d bytes, type %d has %d to %d"
-                % (self.store.location(at), len(payload), kind, least, most)
+                % (self.storage.location(at), len(payload), kind, least, most)
             )
         if kind == _HARD_STATE:
             found.term, found.vote = self._numbers("<II", payload, at)
@@ -313,11 +313,12 @@ class Recovery:
             position = index - (0 if found.snapshot is None else found.snapshot.index)
             if not 1 <= position <= len(found.entries) + 1:
                 raise JournalDamaged(
-                    "entry %d at %s leaves a gap in the log" % (index, self.store.location(at))
+                    "entry %d at %s leaves a gap in the log" % (index, self.storage.location(at))
                 )
             if entry_kind > SHARED:
                 raise JournalDamaged(
-                    "the entry at %s is of unknown kind %d" % (self.store.location(at), entry_kind)
+                    "the entry at %s is of unknown kind %d"
+                    % (self.storage.location(at), entry_kind)
                 )
             while len(found.entries) >= position:
                 found.entries.pop()
@@ -325,21 +326,21 @@ class Recovery:
             while start < len(payload):
                 end = start + 1 + payload[start]
                 if end > len(payload):
-                    raise JournalDamaged("an entry at %s is too long" % self.store.location(at))
+                    raise JournalDamaged("an entry at %s is too long" % self.storage.location(at))
                 found.entries.append((term, entry_kind, payload[start + 1 : end]))
                 start = end
         elif kind == SNAPSHOT:
             index, term, total, offset = self._numbers("<IIHH", payload, at)
             if index < (1 if found.snapshot is None else found.snapshot.index):
                 raise JournalDamaged(
-                    "the snapshot at %s replaces no entries" % self.store.location(at)
+                    "the snapshot at %s replaces no entries" % self.storage.location(at)
                 )
             if offset == 0:
                 self._coming_index = index
                 self._coming = bytearray()
             coming = self._coming
             if coming is None or self._coming_index != index or offset != len(coming):
-                raise JournalDamaged("the snapshot at %s has a gap" % self.store.location(at))
+                raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
             coming.extend(payload[12:])
             if len(coming) >= total:
                 self._coming = None
@@ -350,7 +351,7 @@ class Recovery:
         numbers = unpack_from(layout, payload)
         if max(numbers) >= COUNTER_LIMIT:
             raise JournalDamaged(
-                "a number in the record at %s is beyond 2**30" % self.store.location(at)
+                "a number in the record at %s is beyond 2**30" % self.storage.location(at)
             )
         return numbers
 

@@ -4,7 +4,7 @@ sense and collisions."""
 from math import cos, pi, sin
 
 from raftnow.firmware.radio.airtime import FAR
-from raftnow.firmware.storage import ringstore
+from raftnow.firmware.storage import ring_storage
 from raftnow.raft.database import STRING_MAX_BYTES, set_command
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
@@ -100,10 +100,10 @@ class BenchCluster:
     def tire(self):
         """Simulate a long load: no node has an erased flash sector left."""
         for node in self.world.alive():
-            store = node.running.journal.store
-            for sector in range(store.sectors):
-                if store._uses[sector] == ringstore._READY:
-                    store._use(sector, ringstore._DIRTY)
+            storage = node.running.journal.storage
+            for sector in range(storage.sectors):
+                if storage._uses[sector] == ring_storage._READY:
+                    storage._use(sector, ring_storage._DIRTY)
 
     def wait(self, predicate):
         """Let time pass until `predicate()`. Raises RuntimeError if that takes too long."""

@@ -11,7 +11,7 @@ import pathlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.raft.database import set_command
 from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.sessions import SESSIONS_MAX
@@ -186,7 +186,7 @@ class Replayed:
         with OfficialInterpreter(_application()) as chip:
             trace = "\n".join(map(json.dumps, lines)) + "\n\0"
             flash = MemoryFlash(SECTORS)
-            node.give_birth(RingStore(flash))
+            node.give_birth(RingStorage(flash))
             chip.put(MEMORY_AT, flash.image + ERASED * SECTORS + trace.encode())
             told = [
                 line for line in chip.run("replay", _LIMIT_S).splitlines() if line.startswith("{")

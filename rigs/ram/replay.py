@@ -254,17 +254,17 @@ def replay_step(node):
         left = gc.mem_alloc() - start - chip.spent
         if chip.draws or chip.count or chip.sent != line["sent"]:
             raise ValueError("this node does something else than in the simulator")
-        _rest(node.driver.journal.store)
+        _rest(node.driver.journal.storage)
         tell(phase=line.get("phase"), used=used, left=left, frames=[heard, chip.sent])
         if command is None:
             return
 
 
-def _rest(store):
+def _rest(storage):
     """Erase flash sectors. In the simulator, the loop did that in quiet moments, which are not in
     the trace. Without erased sectors, a leader would transfer leadership."""
-    while store.dirty and store.ready < _READY:
-        store.background_erase()
+    while storage.dirty and storage.ready < _READY:
+        storage.background_erase()
 
 
 def end(node):

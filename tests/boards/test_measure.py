@@ -50,7 +50,7 @@ def test_a_power_cut_while_a_board_is_measured_costs_no_journal():
         name = demo.board(1)
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
-            board.run("ringstore.RingStore._erase = None")  # the last step: it never comes
+            board.run("ring_storage.RingStorage._erase = None")  # the last step: it never comes
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
         assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34

@@ -13,7 +13,7 @@ from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.database import set_command
 from raftnow.raft.message import ADMIN_REQUEST, COMMITTED, PIECE, POLL, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
-from raftnow.tools.sim.memory_store import MemoryFiles
+from raftnow.tools.sim.memory_storage import MemoryFiles
 from raftnow.tools.sim.rng import Rng
 from tests.portable.network import make_message
 from tests.portable.testbed import SECRET, Testbed

@@ -1,15 +1,15 @@
-"""Both kinds of stores with the same methods, so that the same tests run on both."""
+"""Both kinds of storage backends with the same methods, so that the same tests run on both."""
 
-from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash
-from raftnow.tools.sim.memory_store import MemoryStore
+from raftnow.tools.sim.memory_storage import MemoryStorage
 from raftnow.tools.sim.rng import Rng
 
 _ring = bytearray(8 * SECTOR)
 
 
 class RingBackend:
-    """A journal's store on raw flash. `flash` is the chip."""
+    """A journal's storage on raw flash. `flash` is the chip."""
 
     name = "ring"
 
@@ -20,13 +20,13 @@ class RingBackend:
             _ring[at : at + SECTOR] = ERASED
 
     def open(self):
-        """The node restarts: a new store on the same medium."""
+        """The node restarts: a new storage on the same medium."""
         self.flash.power_on()
-        self.store = Watched(RingStore(self.flash), self._locate)
-        return self.store
+        self.storage = Watched(RingStorage(self.flash), self._locate)
+        return self.storage
 
-    def _locate(self, store, size):
-        return store._newest * SECTOR + store._at - size
+    def _locate(self, storage, size):
+        return storage._newest * SECTOR + storage._at - size
 
     def flip(self, at, bit):
         self.flash.image[at] ^= 1 << bit
@@ -39,18 +39,18 @@ class RingBackend:
 
 
 class Memory:
-    """The store that other tests use."""
+    """The storage that other tests use."""
 
     name = "memory"
 
     def __init__(self):
-        self._medium = MemoryStore()
+        self._medium = MemoryStorage()
 
     def open(self):
-        self._medium = MemoryStore(self._medium.image)
-        self.store = Watched(self._medium, lambda store, size: len(store.image) - size)
-        self.store.is_late = True  # a record is written only by `sync`
-        return self.store
+        self._medium = MemoryStorage(self._medium.image)
+        self.storage = Watched(self._medium, lambda storage, size: len(storage.image) - size)
+        self.storage.is_late = True  # a record is written only by `sync`
+        return self.storage
 
     def flip(self, at, bit):
         self._medium.image[at] ^= 1 << bit
@@ -64,28 +64,28 @@ BACKENDS = (RingBackend, Memory)
 
 
 class Watched:
-    """A store that notes where the first records are: `records`, each (begin, end)."""
+    """A storage that notes where the first records are: `records`, each (begin, end)."""
 
-    def __init__(self, store, locate):
-        self._store = store
+    def __init__(self, storage, locate):
+        self._storage = storage
         self._locate = locate
         self.is_late = False
         self.records = []
 
     def __getattr__(self, name):
-        return getattr(self._store, name)
+        return getattr(self._storage, name)
 
     def append(self, record, sequence):
-        self._store.append(record, sequence)
-        at = self._locate(self._store, len(record))
+        self._storage.append(record, sequence)
+        at = self._locate(self._storage, len(record))
         if self.is_late:
-            at += len(self._store._pending)
+            at += len(self._storage._pending)
         if len(self.records) < 100:
             self.records.append((at, at + len(record)))
 
     def begin(self):
         self.records = []
-        self._store.begin()
+        self._storage.begin()
 
     def finish(self):
-        self._store.finish()
+        self._storage.finish()

@@ -4,7 +4,7 @@ import os
 
 from raftnow.firmware.health import crashes
 from raftnow.firmware.health.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
-from raftnow.tools.sim.memory_store import MemoryNumbers
+from raftnow.tools.sim.memory_storage import MemoryNumbers
 from tests.portable.folder import TemporaryFolder
 
 POWER_ON, RESET, WATCHDOG, SOFT = 1, 2, 3, 5

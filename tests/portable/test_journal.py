@@ -1,13 +1,13 @@
-"""The journal on each of its stores: what was synced is never lost, and a record that a power cut
-has torn is not taken for damage."""
+"""The journal on each of its storage backends: what was synced is never lost, and a record that a
+power cut has torn is not taken for damage."""
 
+from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.store import JournalDamaged
 from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot
 from raftnow.raft.wire import COMMAND_MAX
-from raftnow.tools.sim.memory_store import MemoryStore
+from raftnow.tools.sim.memory_storage import MemoryStorage
 from tests.portable.backends import BACKENDS, Memory
 from tests.portable.network import raises
 
@@ -27,7 +27,7 @@ def written(backend):
     ):
         write()
         journal.sync()
-    return backend.store.records
+    return backend.storage.records
 
 
 def begun(backend):
@@ -43,8 +43,8 @@ def recovered(backend):
 
 
 def recovered_from(image):
-    store = MemoryStore(image)
-    return Journal(store).recover(), store
+    storage = MemoryStorage(image)
+    return Journal(storage).recover(), storage
 
 
 def check_complete(found):
@@ -163,7 +163,7 @@ def test_a_journal_that_has_grown_asks_for_a_rewrite():
 
 
 def test_counters_beyond_30_bits_are_rejected():
-    journal = Journal(MemoryStore())
+    journal = Journal(MemoryStorage())
     raises(ValueError, journal.hard_state, 1 << 30, 0)
     raises(ValueError, journal.epoch, -1)
 
@@ -174,7 +174,7 @@ def test_counters_beyond_30_bits_are_rejected():
 def test_a_cut_at_every_byte_loses_only_the_torn_record():
     backend = Memory()
     ends = [end for _, end in written(backend)]
-    image = backend.store.image
+    image = backend.storage.image
     for length in range(len(image)):
         found, left = recovered_from(image[:length])
         whole = [end for end in ends if end <= length]
@@ -185,7 +185,7 @@ def test_a_cut_at_every_byte_loses_only_the_torn_record():
 def test_a_torn_tail_is_cut_off_and_the_journal_goes_on():
     backend = Memory()
     written(backend)
-    torn = MemoryStore(backend.store.image[:-3])
+    torn = MemoryStorage(backend.storage.image[:-3])
     journal = Journal(torn)
     journal.recover()
     journal.hard_state(8, 1)
@@ -201,15 +201,15 @@ def test_foreign_bytes_are_damage_not_an_empty_journal():
 def test_a_snapshot_discards_entries_of_another_leader():
     """Figure 13, 6 and 7: later entries stay only if the log has the snapshot's last entry."""
     for term, left in ((3, 2), (4, 0)):
-        store = MemoryStore()
-        journal = Journal(store)
+        storage = MemoryStorage()
+        journal = Journal(storage)
         journal.recover()
         for index in range(1, 10):
             journal.entry(index, (3, COMMAND, b"x"))
         journal.snapshot(Snapshot(7, term, b"image"))
         journal.snapshot(Snapshot(7, term, b"image"))
         journal.sync()
-        found = Journal(MemoryStore(store.image)).recover()
+        found = Journal(MemoryStorage(storage.image)).recover()
         assert found.snapshot.index == 7 and len(found.entries) == left
 
 

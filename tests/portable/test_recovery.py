@@ -10,7 +10,7 @@ from raftnow.raft.message import (
     LEARNER,
     REMOVED,
 )
-from raftnow.tools.sim.memory_store import MemoryStore
+from raftnow.tools.sim.memory_storage import MemoryStorage
 from tests.portable.testbed import QUICK, Testbed
 
 
@@ -65,20 +65,20 @@ def majority_gone():
     return testbed, gone, (4, 5)
 
 
-def power_cut(store):
+def power_cut(storage):
     raise OSError(5)
 
 
 def test_a_power_cut_during_the_recovery_does_no_harm():
     testbed, _, _ = majority_gone()
-    finish, MemoryStore.finish = MemoryStore.finish, power_cut
+    finish, MemoryStorage.finish = MemoryStorage.finish, power_cut
     was_cut = False
     try:
         testbed.recover(4, 2)
     except OSError:
         was_cut = True
     finally:
-        MemoryStore.finish = finish
+        MemoryStorage.finish = finish
     assert was_cut
     assert testbed[4].found().identity == (4, 1, 1004)
     testbed.boot(4)

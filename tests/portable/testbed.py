@@ -23,7 +23,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.sessions import client_name
 from raftnow.raft.wire import FRAME_MAX, Codec
-from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
+from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message
 
 SECRET = b"0" * 16
@@ -60,7 +60,7 @@ class DriverNode:
         self.number = number
         values = {"id": me, "cluster": "demo", "secret": "30" * 16, "voters": voters}
         self.config = Config(values | testbed.settings)
-        self.store = MemoryStore()
+        self.storage = MemoryStorage()
         self.identity = MemoryIdentity(1000 + number)
         self.files = MemoryFiles()
         self.boots = 0
@@ -68,7 +68,7 @@ class DriverNode:
 
     def boot(self):
         self.boots += 1
-        self.store = MemoryStore(self.store.image)
+        self.storage = MemoryStorage(self.storage.image)
         self.radio = FakeRadio(lambda view: self.testbed.said(self.number, bytes(view)))
         self.drawn = 0
         testbed = self.testbed
@@ -86,7 +86,7 @@ class DriverNode:
         self.driver = Driver(
             self.config,
             radio=faults or self.radio,
-            journal=Journal(self.store),
+            journal=Journal(self.storage),
             machine=self.config.new_machine(),
             identity=self.identity,
             files=self.files,
@@ -111,7 +111,7 @@ class DriverNode:
 
     def wipe(self):
         self.off()
-        self.store = MemoryStore()
+        self.storage = MemoryStorage()
 
     @property
     def raft(self):
@@ -127,7 +127,7 @@ class DriverNode:
 
     def found(self):
         """What its flash holds now."""
-        return Journal(MemoryStore(self.store.image)).recover()
+        return Journal(MemoryStorage(self.storage.image)).recover()
 
 
 # Settings for tests in which nodes join: with the usual ones, that takes minutes.
@@ -201,7 +201,7 @@ class Testbed:
     def clone(self, of, number):
         """Copy the flash of node `of` to another chip, and switch that on."""
         node = DriverNode(self, number, of, self.voters)
-        node.store = MemoryStore(self.nodes[of].store.image)
+        node.storage = MemoryStorage(self.nodes[of].storage.image)
         self.nodes[number] = node
         self.boot(number)
 

@@ -1,8 +1,8 @@
-"""`make powercuts`: a short run, and that it notices a wrong store."""
+"""`make powercuts`: a short run, and that it notices a wrong storage."""
 
 import pytest
 
-from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.ring_storage import RingStorage
 from rigs import powercuts
 
 
@@ -12,7 +12,7 @@ def test_a_short_run():
     assert result["ok"] and ring["cuts"] > 2 * ring["operations"] > 100, result
 
 
-class MarksFirst(RingStore):
+class MarksFirst(RingStorage):
     """Writes the end mark of a record before the record."""
 
     def _program(self, sector, at, data):
@@ -23,7 +23,7 @@ class MarksFirst(RingStore):
         self._flash.writeblocks(sector, data, at)
 
 
-class LeavesNothing(RingStore):
+class LeavesNothing(RingStorage):
     """Does not mark a full sector, so that the next one is not found."""
 
     def _mark(self, sector, at):
@@ -31,7 +31,7 @@ class LeavesNothing(RingStore):
             super()._mark(sector, at)
 
 
-class ErasesAtOnce(RingStore):
+class ErasesAtOnce(RingStorage):
     """Erases the old state before the new one is complete."""
 
     def begin(self):
@@ -42,12 +42,12 @@ class ErasesAtOnce(RingStore):
 
 
 @pytest.mark.parametrize(
-    "store,says", [(MarksFirst, "damaged"), (LeavesNothing, "not "), (ErasesAtOnce, "not ")]
+    "storage,says", [(MarksFirst, "damaged"), (LeavesNothing, "not "), (ErasesAtOnce, "not ")]
 )
-def test_a_store_that_is_wrong_is_noticed(store, says):
+def test_a_storage_that_is_wrong_is_noticed(storage, says):
     class MutatedRing(powercuts.JournalOnFlash):
         def open(self):
-            return store(self.chip)
+            return storage(self.chip)
 
     lost = [powercuts.check_run(MutatedRing, seed)[2] or "" for seed in range(1, 9)]
     assert any(says in text for text in lost), lost

@@ -45,13 +45,13 @@ def test_a_loop_that_sleeps_wakes_with_its_ticks():
 
 def test_sectors_are_erased_ahead_in_quiet_moments():
     built = world(Timing(SPINS))
-    store = built.nodes[built.leader()].driver.journal.store
-    assert store.ready == SECTORS - 1 and not store.dirty
+    storage = built.nodes[built.leader()].driver.journal.storage
+    assert storage.ready == SECTORS - 1 and not storage.dirty
     for _ in range(300):
         write_ms(built)
-    assert store.writes > 300 and store.forced == 0
+    assert storage.writes > 300 and storage.forced == 0
     built.run(2000)
-    assert store.forced == 0 and not store.dirty
+    assert storage.forced == 0 and not storage.dirty
 
 
 def test_garbage_is_collected():

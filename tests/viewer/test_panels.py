@@ -100,7 +100,7 @@ def test_a_wrong_filter_says_why_and_changes_nothing(window, qtbot):
 
 
 def test_the_health_of_nodes_is_also_in_a_recording(window, qtbot, cluster, tmp_path):
-    cluster.nodes[3].store.years = lambda uptime_s: 1
+    cluster.nodes[3].storage.years = lambda uptime_s: 1
     qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")
     qtbot.waitUntil(lambda: node_fact(window, 3, "app") not in (None, "·"))
     assert int(node_fact(window, 3, "signal, dBm")) < 0 and node_fact(window, 3, "lost, %") == "0"

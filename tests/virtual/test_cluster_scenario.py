@@ -12,7 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.firmware.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
-from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.boards import partitions
@@ -130,10 +130,10 @@ def members(link, node):
 
 def flip_a_bit_of_the_journal(path):
     _, _, address, size, _ = partitions.JOURNAL
-    store = RingStore(MemoryFlash(image=bytearray(path.read_bytes()[address:][:size])))
-    store.find()
+    storage = RingStorage(MemoryFlash(image=bytearray(path.read_bytes()[address:][:size])))
+    storage.find()
     with open(path, "r+b") as flash:
-        flash.seek(address + store._chain[0] * nor.SECTOR + 45)
+        flash.seek(address + storage._chain[0] * nor.SECTOR + 45)
         byte = flash.read(1)[0]
         flash.seek(-1, 1)
         flash.write(bytes([byte ^ 0x10]))

@@ -14,9 +14,9 @@ from raftnow.firmware.clock import Clock
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.radio.espnow import EspNowRadio, random_below
-from raftnow.firmware.storage import ringstore
+from raftnow.firmware.storage import ring_storage
+from raftnow.firmware.storage.base import JournalStorage
 from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.store import Store
 from raftnow.raft.message import APPEND, Message
 
 _TIMES = 31  # measure so often, and take the median
@@ -28,8 +28,8 @@ _SEND_MS = 10_000
 _OWN = {"id": 1, "cluster": "measure", "secret": "00" * 16, "voters": [1, 2, 3]}
 
 
-class _Forgetful(Store):
-    """A store that saves nothing (firmware.storage.ringstore)."""
+class _Forgetful(JournalStorage):
+    """A storage that saves nothing (firmware.storage.ring_storage)."""
 
     def find(self):
         pass
@@ -106,16 +106,16 @@ def flash_us(size):
     """(time for erasing a sector, time for writing `size` bytes), done like the journal. If the
     power is cut meanwhile, the journal erases the sector later."""
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
-    store = ringstore.RingStore(partition)
-    store.find()
-    sector = store._take()
-    store._spoil(sector)
+    storage = ring_storage.RingStorage(partition)
+    storage.find()
+    sector = storage._take()
+    storage._spoil(sector)
     began_us = time.ticks_us()
     partition.ioctl(_ERASE, sector)
     erased_us = time.ticks_us()
-    partition.writeblocks(sector, bytes(size), ringstore.SECTOR // 2)
+    partition.writeblocks(sector, bytes(size), ring_storage.SECTOR // 2)
     written_us = time.ticks_us()
-    store._erase(sector)
+    storage._erase(sector)
     return time.ticks_diff(erased_us, began_us), time.ticks_diff(written_us, erased_us)
 
 

@@ -5,7 +5,7 @@ The simulated cluster:
 
     rates, links, air       the radio between nodes
     rng                     random numbers that are the same on CPython and MicroPython
-    memory_flash, memory_store   a flash chip, and a journal and files, in memory
+    memory_flash, memory_storage   a flash chip, and a journal and files, in memory
     memory_broker                a router and an MQTT broker, in memory
     node, timing            a node: the real driver, and how long an ESP32 takes for its work
     safety, checks          what must hold after every event

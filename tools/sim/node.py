@@ -1,6 +1,6 @@
 """A simulated node: the real driver, journal and core, with a radio and a flash in memory.
 
-A power cut leaves only `store.image`: the driver, the received frames and the core's memory are
+A power cut leaves only `storage.image`: the driver, the received frames and the core's memory are
 lost.
 """
 
@@ -15,11 +15,11 @@ from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.faults import Faults
 from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, Message, identity
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
-from raftnow.tools.sim.memory_store import MemoryFiles, MemoryIdentity, MemoryStore
+from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from raftnow.tools.sim.timing import STEP_MS, partition_of
 
 RXBUF_BYTES = 4096  # what firmware.radio.espnow asks ESP-NOW for
@@ -33,7 +33,7 @@ class PowerCut(Exception):
     it."""
 
 
-class Store(MemoryStore):
+class SimulatedStorage(MemoryStorage):
     """The flash of `node`. A power cut loses what `sync` has not finished.
 
     Each sync takes `write_us`, and with probability `stall` another `stall_us`, as if a sector was
@@ -41,7 +41,7 @@ class Store(MemoryStore):
     """
 
     def __init__(self, node):
-        super().__init__(node.store.image)
+        super().__init__(node.storage.image)
         self._node = node
 
     def sync(self):
@@ -121,8 +121,8 @@ class WatchedJournal(Journal):
     """The journal of `node`. It tells the checks when a write begins, and keeps `node.durable` up
     to date."""
 
-    def __init__(self, store, node):
-        super().__init__(store)
+    def __init__(self, storage, node):
+        super().__init__(storage)
         self._node = node
         self._durable = node.durable
         self._noted = []  # (method of the view, its arguments): called after the next sync
@@ -218,8 +218,8 @@ class SimulatedNode:
     """A node of `world`.
 
     `joined`: it has an identity and an empty log. `drift`: how much faster its clock runs, in parts
-    per million. If the world has a Timing, the journal is the real one (RingStore), on a partition
-    that takes time; `store` then stays empty.
+    per million. If the world has a Timing, the journal is the real one (RingStorage), on a
+    partition that takes time; `storage` then stays empty.
     """
 
     config_class = Config
@@ -232,7 +232,7 @@ class SimulatedNode:
         self.identity = MemoryIdentity(chip_of(mac))
         self.files = MemoryFiles()
         self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs
-        self.store = MemoryStore()
+        self.storage = MemoryStorage()
         self.durable = DurableView()
         self.driver = None
         self.boots = 0
@@ -272,29 +272,29 @@ class SimulatedNode:
         self._paused_us = None  # when the processor stopped, if it did so since the last step
         self._stale_us = None  # in the step after a stop: the time that the driver still has
         if joined:
-            self.give_birth(self.open_store())
+            self.give_birth(self.open_storage())
             self.identity.mark_joined()
 
-    def give_birth(self, store):
-        """Write the node's identity and an empty log to the journal on `store`."""
-        journal = Journal(store)
+    def give_birth(self, storage):
+        """Write the node's identity and an empty log to the journal on `storage`."""
+        journal = Journal(storage)
         journal.recover()
         journal.identity(
             self.id, self.config.initial_configuration.find(self.id)[0], self.identity.chip
         )
         journal.sync()
 
-    def open_store(self):
-        """The journal's store, with what is on flash."""
+    def open_storage(self):
+        """The journal's storage, with what is on flash."""
         if self.world.timing is None:
-            self.store = Store(self)
-            return self.store
+            self.storage = SimulatedStorage(self)
+            return self.storage
         self._partition = self._partition or partition_of(self)
-        return RingStore(self._partition)
+        return RingStorage(self._partition)
 
     def wipe(self):
         """Erase the flash, except for the config and the mark that the node has joined."""
-        self.store = MemoryStore()
+        self.storage = MemoryStorage()
         self._partition = None
         self.durable = DurableView()
 
@@ -319,7 +319,7 @@ class SimulatedNode:
         return self.running.raft
 
     def boot(self, now_us):
-        """Switch the node on. Raises PowerCut, firmware.storage.store.JournalDamaged."""
+        """Switch the node on. Raises PowerCut, firmware.storage.base.JournalDamaged."""
         self.boots += 1
         # Each node counts its own time, from a moment of its own.
         self._zero_us = now_us + self.world.skipped_us - self.random.randrange(1_000_000)
@@ -344,7 +344,7 @@ class SimulatedNode:
         driver = Driver(
             self.config,
             radio=faults or self,
-            journal=WatchedJournal(self.open_store(), self),
+            journal=WatchedJournal(self.open_storage(), self),
             machine=machine,
             identity=self.identity,
             files=self.files,
@@ -405,7 +405,7 @@ class SimulatedNode:
         if self.world.timing is None:
             return deadline_ms
         self.world.timing.stepped(self)
-        if self.running.journal.store.dirty:
+        if self.running.journal.storage.dirty:
             deadline_ms = min(deadline_ms, self.clock_ms() + STEP_MS)
         return deadline_ms
 

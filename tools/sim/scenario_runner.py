@@ -199,7 +199,7 @@ class ScenarioRunner(ScenarioOutput):
             terms += [int(term)] * int(times or 1)
         if terms != sorted(terms):
             raise CommandError("in a log, no term is lower than the one before: sort them")
-        journal = Journal(node.open_store())
+        journal = Journal(node.open_storage())
         journal.recover()
         vote = said[2] and identity(int(said[2]), 1)
         journal.hard_state(max([int(said[1] or 0)] + terms), vote or 0)

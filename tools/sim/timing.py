@@ -6,7 +6,7 @@ All numbers are microseconds. docs/inside.md shows them, and where they come fro
 
 from collections import namedtuple
 
-from raftnow.firmware.storage.ringstore import RingStore
+from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.raft.message import VOTE, VOTE_REQUEST
 from raftnow.raft.wire import WITH_ENTRIES
 from raftnow.tools.sim.memory_flash import MemoryFlash
@@ -115,10 +115,10 @@ class Timing:
 def partition_of(node):
     """The partition for the journal of `node`, with all sectors already erased."""
     flash = MemoryFlash(SECTORS)
-    store = RingStore(flash)
-    store.find()
-    while store.dirty:
-        store.background_erase()
+    storage = RingStorage(flash)
+    storage.find()
+    while storage.dirty:
+        storage.background_erase()
     flash.log = _Work(node)
     return flash
 

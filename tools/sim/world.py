@@ -18,7 +18,7 @@ from random import Random
 from struct import pack
 from typing import Any
 
-from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.host_ui.client.database import contents
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import LEADER
@@ -164,7 +164,7 @@ class World(Actions):
     def is_rested(self):
         """True if no node is busy, and none has flash sectors to erase."""
         return not any(
-            node.busy_until_us > self.now_us or node.running.journal.store.dirty
+            node.busy_until_us > self.now_us or node.running.journal.storage.dirty
             for node in self.alive()
         )
 

@@ -107,7 +107,7 @@ class Partition:
             return 0
 
 
-class _Store:
+class _Storage:
     """All numbers, {"namespace/key": number}, as JSON at the beginning of the partition `nvs`."""
 
     def __init__(self):
@@ -133,10 +133,10 @@ class _Store:
 
 
 class NVS:
-    _store = None
+    _storage = None
 
     def __init__(self, namespace):
-        NVS._store = NVS._store or _Store()
+        NVS._storage = NVS._storage or _Storage()
         self._namespace = namespace[:15]
 
     def __repr__(self):
@@ -152,20 +152,20 @@ class NVS:
         if not -(2**31) < value < 2**31:
             raise OverflowError("overflow converting long int to machine word")
         name = self._name(key)
-        if self._store.numbers.get(name) == value:
+        if self._storage.numbers.get(name) == value:
             return
         if len(key) > 15:
             raise _error(-4361)
-        self._store.set(name, value)
+        self._storage.set(name, value)
 
     def get_i32(self, key):
-        if self._name(key) not in self._store.numbers:
+        if self._name(key) not in self._storage.numbers:
             raise _error(-4354)
-        return self._store.numbers[self._name(key)]
+        return self._storage.numbers[self._name(key)]
 
     def erase_key(self, key):
         self.get_i32(key)
-        self._store.erase(self._name(key))
+        self._storage.erase(self._name(key))
 
     def commit(self):
         """Do nothing: each number is written when it is set."""

@@ -21,7 +21,7 @@ from array import array
 from binascii import crc32
 from struct import pack_into, unpack_from
 
-from raftnow.firmware.storage.store import JournalDamaged, Store, is_marked
+from raftnow.firmware.storage.base import JournalDamaged, JournalStorage, is_marked
 from raftnow.raft.message import const
 
 SECTOR = const(4096)
@@ -52,9 +52,9 @@ _BLANK = b"\xff" * 128
 _MARK = b"\0"
 
 
-class RingStore(Store):
-    """Store on `partition`, an `esp32.Partition` with blocks of 4096 bytes. Raises ValueError if it
-    is too small."""
+class RingStorage(JournalStorage):
+    """Storage on `partition`, an `esp32.Partition` with blocks of 4096 bytes. Raises ValueError if
+    it is too small."""
 
     def __init__(self, partition):
         super().__init__()

@@ -1,13 +1,13 @@
-"""A journal's store, files and an identity in memory. A power cut loses what is not synced."""
+"""A journal's storage, files and an identity in memory. A power cut loses what is not synced."""
 
 import errno
 import io
 
-from raftnow.firmware.storage.store import Store
+from raftnow.firmware.storage.base import JournalStorage
 
 
-class MemoryStore(Store):
-    """A store for the journal. `image` is what remains after a power cut."""
+class MemoryStorage(JournalStorage):
+    """A storage for the journal. `image` is what remains after a power cut."""
 
     def __init__(self, image=b""):
         super().__init__()

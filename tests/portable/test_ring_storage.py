@@ -1,8 +1,8 @@
-"""The store on raw flash: power cuts, sectors that fail, and wear."""
+"""The storage on raw flash: power cuts, sectors that fail, and wear."""
 
+from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.ringstore import RingStore
-from raftnow.firmware.storage.store import JournalDamaged
+from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.raft.log import Log
 from raftnow.raft.snapshot import Snapshot
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, FlashPowerCut, MemoryFlash
@@ -20,7 +20,7 @@ def flash(seed=1):
 
 
 def opened(chip):
-    journal = Journal(RingStore(chip))
+    journal = Journal(RingStorage(chip))
     return journal, journal.recover()
 
 
@@ -39,7 +39,7 @@ def fill(journal, terms, every=0):
         journal.sync()
         if every and term % every == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
-            journal.store.background_erase()
+            journal.storage.background_erase()
 
 
 def filled(end):
@@ -53,7 +53,7 @@ def filled(end):
 def test_the_mark_of_a_record_is_programmed_last():
     """A complete record without a mark is kept, and marked at the next start."""
     chip, journal = filled(4)
-    at = journal.store._newest * SECTOR + journal.store._at - 21
+    at = journal.storage._newest * SECTOR + journal.storage._at - 21
     assert chip.image[at] == 0
     chip.image[at] = 0xFF
     assert opened(chip)[1].term == 3
@@ -62,16 +62,16 @@ def test_the_mark_of_a_record_is_programmed_last():
 
 def test_after_a_torn_record_the_next_sector_is_used():
     chip, journal = filled(4)
-    first = journal.store._newest
-    chip.image[first * SECTOR + journal.store._at + 30] = 0
+    first = journal.storage._newest
+    chip.image[first * SECTOR + journal.storage._at + 30] = 0
     journal, found = opened(chip)
     assert found.term == 3
     fill(journal, range(4, 6))
-    assert journal.store._newest != first
+    assert journal.storage._newest != first
     assert opened(chip)[1].term == 5
     # The header of the new sector names the last record before. So the journal notices if that is
     # missing, even while the new sector has no record.
-    last = journal.store._newest * SECTOR + 32
+    last = journal.storage._newest * SECTOR + 32
     chip.image[last : last + 42] = ERASED[:42]
     assert opened(chip)[1].term == 3
     at = first * SECTOR + 32 + 2 * 21
@@ -83,7 +83,7 @@ def test_after_a_torn_record_the_next_sector_is_used():
 def test_one_flipped_bit_neither_sets_nor_clears_a_mark():
     for bit in range(8):
         chip, journal = filled(4)
-        begin = journal.store._newest * SECTOR + journal.store._at
+        begin = journal.storage._newest * SECTOR + journal.storage._at
         chip.image[begin + 4] = 0
         chip.image[begin] ^= 1 << bit
         assert opened(chip)[1].term == 3, "torn"
@@ -98,7 +98,7 @@ def test_a_missing_sector_is_damage_not_an_older_state():
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     fill(journal, range(401, 700))
     image = bytes(chip.image)
-    chain = list(journal.store._chain)
+    chain = list(journal.storage._chain)
     assert len(chain) == 2
     for how in (b"\xff", b"\0", b"\x55"):
         for sector in chain:
@@ -126,7 +126,7 @@ def test_a_missing_sector_is_damage_not_an_older_state():
 
 def test_a_lost_header_is_damage_not_an_empty_journal():
     chip, journal = filled(4)
-    chip.image[journal.store._newest * SECTOR + 13] ^= 1
+    chip.image[journal.storage._newest * SECTOR + 13] ^= 1
     assert "header" in str(raises(JournalDamaged, opened, chip))
 
 
@@ -137,35 +137,35 @@ def test_sectors_wear_alike_and_are_counted():
         journal.sync()
         if term % 150 == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
-        journal.store.background_erase()
-    store = journal.store
-    assert store.forced == 0
-    assert max(store._erases) - min(store._erases) <= 1
-    assert store.erases == sum(store._erases) == chip.erases > 30
+        journal.storage.background_erase()
+    storage = journal.storage
+    assert storage.forced == 0
+    assert max(storage._erases) - min(storage._erases) <= 1
+    assert storage.erases == sum(storage._erases) == chip.erases > 30
     # At least one erase is needed for each sector that was filled.
-    assert store.erases < 8 + 5000 // 150 + 2
-    again = RingStore(chip)
+    assert storage.erases < 8 + 5000 // 150 + 2
+    again = RingStorage(chip)
     again.find()
-    assert sum(again._erases) == store.erases
+    assert sum(again._erases) == storage.erases
     # Erases ahead at the first start do not count for the rate.
-    owed = store.erases_incurred()
-    assert store.erases - 8 <= owed <= store.erases
-    assert store.years(3600) == 100_000 * 8 * 3600 // owed // 31_536_000
+    owed = storage.erases_incurred()
+    assert storage.erases - 8 <= owed <= storage.erases
+    assert storage.years(3600) == 100_000 * 8 * 3600 // owed // 31_536_000
 
 
-def test_the_store_asks_for_a_rest_before_a_write_has_to_wait():
+def test_the_storage_asks_for_a_rest_before_a_write_has_to_wait():
     chip, journal = begun()
     waits = 0
     for term in range(1, 2000):
-        rests = journal.store.needs_erase()
-        before = journal.store.forced
+        rests = journal.storage.needs_erase()
+        before = journal.storage.forced
         journal.hard_state(term, 1)
         journal.sync()
         if journal.needs_compaction():
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
-        if journal.store.forced > before:
+        if journal.storage.forced > before:
             waits += 1
-            assert rests, "the store did not ask for a rest"
+            assert rests, "the storage did not ask for a rest"
     assert waits > 3
     assert opened(chip)[1].term == 1999
 
@@ -179,14 +179,14 @@ def test_a_bad_sector_is_skipped():
         journal.identity(3, 2, 77)
         last = found.term + 500
         fill(journal, range(found.term + 1, last + 1), 100)
-        assert round_ or journal.store.bad == 2
+        assert round_ or journal.storage.bad == 2
         assert opened(chip)[1].term == last
         chip.bad.add(round_)
 
 
 def test_an_unreadable_sector_is_damage_if_it_is_in_use():
     chip, journal = filled(400)
-    chain = journal.store._chain
+    chain = journal.storage._chain
     for sector in range(8):
         chip.unreadable = {sector}
         if sector in chain:
@@ -195,7 +195,7 @@ def test_an_unreadable_sector_is_damage_if_it_is_in_use():
             assert opened(chip)[1].term == 399
 
 
-def test_a_full_store_raises_an_error_and_loses_nothing():
+def test_a_full_storage_raises_an_error_and_loses_nothing():
     chip = flash()
     journal, _ = opened(chip)
     term = 0
@@ -226,14 +226,14 @@ def test_random_bytes_on_the_flash_are_an_empty_journal():
 
 
 def test_a_partition_that_is_too_small_is_rejected():
-    assert "8" in str(raises(ValueError, RingStore, MemoryFlash(7)))
+    assert "8" in str(raises(ValueError, RingStorage, MemoryFlash(7)))
 
 
 def test_a_failed_write_is_noticed():
     """Such as a bit that was not erased."""
     chip, journal = filled(4)
-    store = journal.store
-    at = store._newest * SECTOR + store._at
+    storage = journal.storage
+    at = storage._newest * SECTOR + storage._at
     for i in range(at, at + 21):
         chip.image[i] = 0
     journal.hard_state(4, 1)
@@ -255,7 +255,7 @@ def test_a_node_starts_again_after_a_write_to_a_worn_bit():
     chip = Stuck(8, Rng(1), IMAGE)
     journal, _ = opened(chip)
     fill(journal, range(1, 4))
-    at = journal.store._newest * SECTOR + journal.store._at
+    at = journal.storage._newest * SECTOR + journal.storage._at
     before = bytes(IMAGE)
     for chip.at in range(at, at + 21):
         IMAGE[:] = before
@@ -289,7 +289,7 @@ def test_a_failed_erase_is_noticed():
     chip = Stubborn(8, Rng(1), IMAGE)
     chip.rejections = 2
     journal, _ = opened(chip)
-    assert journal.store.bad == 2
+    assert journal.storage.bad == 2
     fill(journal, range(1, 400))
     assert opened(chip)[1].term == 399
 
@@ -309,18 +309,18 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
     chip = HalfErasing(8, Rng(1), IMAGE)
     journal, _ = opened(chip)
     journal.identity(3, 2, 77)
-    while journal.store.dirty:
-        journal.store.background_erase()
+    while journal.storage.dirty:
+        journal.storage.background_erase()
     fill(journal, range(1, 400))
     journal.rewrite(400, 1, NO_SNAPSHOT, Log())
     chip.cut_at = 1_000_000
     for _ in range(8):
-        raises(FlashPowerCut, journal.store.background_erase)
+        raises(FlashPowerCut, journal.storage.background_erase)
         chip.cut_at = 0
         journal, found = opened(chip)
         assert found.term == 400
         chip.cut_at = 1_000_000
-        if not journal.store.dirty:
+        if not journal.storage.dirty:
             break
     chip.cut_at = 0
     fill(journal, range(401, 1600))
@@ -330,7 +330,7 @@ def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
 def test_a_missing_page_is_damage_not_a_torn_record():
     """The mark is missing, too, but more than one record follows."""
     chip, journal = filled(60)
-    at = journal.store._newest * SECTOR + 32 + 10 * 21
+    at = journal.storage._newest * SECTOR + 32 + 10 * 21
     chip.image[at : at + 256] = ERASED[:256]
     raises(JournalDamaged, opened, chip)
 
@@ -339,10 +339,10 @@ def test_missing_marks_are_completed_at_the_next_start():
     """`complete` and `closed`: without them, a sector that is lost later would not be missed."""
     chip, journal = begun()
     fill(journal, range(1, 10))
-    older = journal.store._newest
+    older = journal.storage._newest
     journal.rewrite(10, 1, NO_SNAPSHOT, Log())
     fill(journal, range(11, 250))
-    first, second = journal.store._chain
+    first, second = journal.storage._chain
     for sector, at, torn in ((older, 29, 0xFF), (first, 28, 0x07), (first, 29, 0x3F)):
         address = sector * SECTOR + at
         assert chip.image[address] == 0
@@ -355,7 +355,7 @@ def test_an_incomplete_state_is_removed_from_its_newest_sector_on():
     """So a power cut meanwhile leaves no sector without the ones before it."""
     chip, journal = begun()
     fill(journal, range(1, 10))
-    journal.store.finish = lambda: None  # the power goes before the new state is complete
+    journal.storage.finish = lambda: None  # the power goes before the new state is complete
     log = Log()
     log.restart(1, 1)
     journal.rewrite(10, 1, Snapshot(1, 1, bytes(6000)), log)
@@ -377,9 +377,9 @@ def test_erase_counts_survive_a_power_cut():
     chip, journal = filled(4)
     for at in range(12):
         chip.image[7 * SECTOR + at] = 0xFF
-    store = RingStore(chip)
-    store.find()
-    assert min(store._erases) > 0
+    storage = RingStorage(chip)
+    storage.find()
+    assert min(storage._erases) > 0
 
 
 class Weakly:
@@ -405,14 +405,14 @@ def test_an_undecided_bit_is_decided_at_the_next_start():
         for before, after in ((True, False), (False, True)):
             chip = flash()
             journal, _ = opened(chip)
-            while journal.store.dirty:
-                journal.store.background_erase()
+            while journal.storage.dirty:
+                journal.storage.background_erase()
             fill(journal, range(1, 250))
-            first, newest = journal.store._chain
+            first, newest = journal.storage._chain
             at = newest * SECTOR + 12
             if where == "record":
-                at = newest * SECTOR + journal.store._at - 2
-                chip.image[newest * SECTOR + journal.store._at - 21] = 0xFF  # no mark yet
+                at = newest * SECTOR + journal.storage._at - 2
+                chip.image[newest * SECTOR + journal.storage._at - 21] = 0xFF  # no mark yet
             else:
                 chip.image[newest * SECTOR + 32 : newest * SECTOR + SECTOR] = ERASED[32:]
                 chip.image[first * SECTOR + 29] = 0xFF  # not closed yet

@@ -1,8 +1,8 @@
-"""What all stores for a journal share: their errors, and the counts of a flash's wear.
+"""What all storage backends for a journal share: their errors, and the counts of a flash's wear.
 
-A store saves records in order, and knows what a power cut can leave on its medium. What the records
-mean is up to the journal. Nodes have a `firmware.storage.ringstore.RingStore`: its methods say
-what a store does.
+A storage saves records in order, and knows what a power cut can leave on its medium. What the
+records mean is up to the journal. Nodes have a `firmware.storage.ring_storage.RingStorage`: its
+methods say what a storage does.
 """
 
 from raftnow.raft.message import const
@@ -15,7 +15,7 @@ _ERASES_MIN = const(8)  # fewer say nothing about a rate
 
 
 class JournalDamaged(Exception):
-    """The store holds something that a power cut cannot explain; the text says what and where."""
+    """The storage holds something that a power cut cannot explain; the text says what and where."""
 
 
 def is_marked(byte):
@@ -28,8 +28,8 @@ def is_marked(byte):
     return ones < 4
 
 
-class Store:
-    """A store that fails raises OSError. The member must stop then: what it was about to
+class JournalStorage:
+    """A storage that fails raises OSError. The member must stop then: what it was about to
     acknowledge is not safe.
 
     Counted since boot: `writes` (records), `written` (bytes of them), `erases` (of sectors),
@@ -63,7 +63,7 @@ class Store:
         self.save_ms_max = max(self.save_ms_max, ms)
 
     def lifetime_erases(self):
-        """Erases of all sectors since they were new, as far as this store knows."""
+        """Erases of all sectors since they were new, as far as this storage knows."""
         return self.erases
 
     def erases_incurred(self):
