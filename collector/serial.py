@@ -33,13 +33,13 @@ def wrap(address, datagram):
     return END + data + END
 
 
-def unwrap(piece):
+def unwrap(chunk):
     """Read the bytes between two END: (datagram, address), None if they are text."""
     for byte in _ESCAPED:
-        piece = piece.replace(bytes([0x7D, byte ^ 0x20]), bytes([byte]))
-    piece = piece.replace(b"\x7d\x5d", _ESCAPE)
-    data = piece[:-_CRC_SIZE]
-    if len(data) < ADDRESS_SIZE or crc32(data).to_bytes(_CRC_SIZE, "little") != piece[-_CRC_SIZE:]:
+        chunk = chunk.replace(bytes([0x7D, byte ^ 0x20]), bytes([byte]))
+    chunk = chunk.replace(b"\x7d\x5d", _ESCAPE)
+    data = chunk[:-_CRC_SIZE]
+    if len(data) < ADDRESS_SIZE or crc32(data).to_bytes(_CRC_SIZE, "little") != chunk[-_CRC_SIZE:]:
         return None
     return data[ADDRESS_SIZE:], data[:ADDRESS_SIZE]
 
@@ -71,8 +71,8 @@ class SerialSocket:
                 if len(self._pending) < _PENDING_MAX:
                     self._pending += byte
                 continue
-            piece, self._pending = bytes(self._pending), bytearray()
-            said = unwrap(piece)
+            chunk, self._pending = bytes(self._pending), bytearray()
+            said = unwrap(chunk)
             if said is not None:
                 return said
         raise OSError(errno.EAGAIN)

@@ -14,7 +14,7 @@ NEIGHBOURS = const(3)  # firmware.radio.neighbours
 WEAR = const(4)  # firmware.health.counts
 APP_STATUS = const(5)  # firmware.apps.current
 GATEWAY_STATUS = const(6)  # firmware.gateway.gateway
-PIECES = const(7)  # the PIECE of app `request` that begins at `offset`
+APP_CHUNKS = const(7)  # the APP_CHUNK of app `request` that begins at `offset`
 FIRMWARE = const(8)  # which sources it was made from (firmware.apps.patches)
 
 # What an ADMIN_REQUEST asks the leader to do.

@@ -38,7 +38,7 @@ PART_TEXTS = {
     admin.WEAR: "flash wear",
     admin.APP_STATUS: "app status",
     admin.GATEWAY_STATUS: "MQTT gateway status",
-    admin.PIECES: "one chunk of an app or patch",
+    admin.APP_CHUNKS: "one chunk of an app or patch",
     admin.FIRMWARE: "patch number and source hashes",
 }
 

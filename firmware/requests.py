@@ -111,7 +111,7 @@ class Requests:
         """Answer a POLL at once, or as soon as the state machine is new enough for its level."""
         replica = self._replica
         dst, request, offset, part = message.src, message.request, message.offset, message.part
-        if part == admin.PIECES:
+        if part == admin.APP_CHUNKS:
             self._apps.deployment().on_poll(message)
             return
         if message.level == codes.STALE:

@@ -244,11 +244,11 @@ class Database:
 
     def snapshot(self) -> bytes:
         """The whole state as bytes. Equal states give equal bytes."""
-        pieces = []
+        chunks = []
         for key in self.keys():
-            pieces.append(_packed(key))
-            pieces.append(_packed(self.values[key]))
-        return b"".join(pieces)
+            chunks.append(_packed(key))
+            chunks.append(_packed(self.values[key]))
+        return b"".join(chunks)
 
     def restore(self, image: bytes) -> None:
         """Take over a snapshot (bytes).

@@ -4,10 +4,10 @@ The number is a part of the SHA-256 of what `raftnow app push` sends, which is a
 
     "lamp 1234 rooms 567" newline | the .mpy file of lamp, which has `main` | the .mpy file of rooms
 
-Simulated nodes get the source files instead. The file has the pieces in the order in which they
+Simulated nodes get the source files instead. The file has the chunks in the order in which they
 arrived by radio, so that none has to wait in memory, and none is written twice:
 
-    pieces, FREE_IN_PIECE bytes each | position of each piece, u8 each | size of the app u16
+    chunks, FREE_IN_APP_CHUNK bytes each | position of each chunk, u8 each | size of the app u16
 
 `files` is a firmware.storage.files.Files, or a simulated one.
 """
@@ -18,11 +18,11 @@ import sys
 from hashlib import sha256
 
 from raftnow.firmware.storage.files import FULL
-from raftnow.raft.message import COUNTER_LIMIT, PIECE, const
+from raftnow.raft.message import APP_CHUNK, COUNTER_LIMIT, const
 from raftnow.raft.wire import BODY_SIZES, FRAME_MAX, HEADER_SIZE, TAG_SIZE
 
-FREE_IN_PIECE = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[PIECE]
-PIECES_MAX = const(254)
+FREE_IN_APP_CHUNK = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[APP_CHUNK]
+APP_CHUNKS_MAX = const(254)
 DAMAGES = OSError, ValueError, IndexError  # the exceptions that reading a damaged file raises
 _FILES = "program."  # the number follows
 _NEW = _FILES + "new"  # an app that is not complete, or not checked yet
@@ -37,9 +37,9 @@ def number_of(digest):
     return int.from_bytes(digest[:4], "little") % (COUNTER_LIMIT - 1) + 1
 
 
-def pieces_of(total):
-    """How many pieces an app of `total` bytes has."""
-    return (total + FREE_IN_PIECE - 1) // FREE_IN_PIECE
+def count_chunks(total):
+    """How many chunks an app of `total` bytes has."""
+    return (total + FREE_IN_APP_CHUNK - 1) // FREE_IN_APP_CHUNK
 
 
 def numbers(files):
@@ -64,12 +64,12 @@ def is_whole(files, number):
 
 
 def _check(files, name, number):
-    """A generator that checks if file `name` is app `number`. Reads a piece with each `next`;
+    """A generator that checks if file `name` is app `number`. Reads a chunk with each `next`;
     yields None until the result is known, then True or False."""
     try:
         app = AppFile(files, name)
         digest = sha256()
-        for at in range(0, app.total, FREE_IN_PIECE):
+        for at in range(0, app.total, FREE_IN_APP_CHUNK):
             digest.update(app.read(at))
             yield None
         app.close()
@@ -83,22 +83,22 @@ class Download:
     the app too long; so does `take`."""
 
     def __init__(self, files, number, total):
-        if pieces_of(total) > PIECES_MAX:
+        if count_chunks(total) > APP_CHUNKS_MAX:
             raise OSError(errno.EINVAL)
         self._files = files
         self._number = number
-        self._slots = bytearray(bytes([_MISSING]) * pieces_of(total))
+        self._slots = bytearray(bytes([_MISSING]) * count_chunks(total))
         self._total = total
         self._count = 0
         self._uses_reserve = False
         self._file = files.open(_NEW, "wb")
 
     def wanted(self):
-        """Offset of the first missing piece."""
-        return bytes(self._slots).find(bytes([_MISSING])) * FREE_IN_PIECE
+        """Offset of the first missing chunk."""
+        return bytes(self._slots).find(bytes([_MISSING])) * FREE_IN_APP_CHUNK
 
     def missing(self):
-        """Bytes with a bit for each piece, which is 1 if the piece is missing."""
+        """Bytes with a bit for each chunk, which is 1 if the chunk is missing."""
         bits = bytearray((len(self._slots) + 7) // 8)
         for number, slot in enumerate(self._slots):
             if slot == _MISSING:
@@ -106,21 +106,21 @@ class Download:
         return bytes(bits)
 
     def lacks(self, offset):
-        """True if the piece at `offset` is missing."""
-        number = offset // FREE_IN_PIECE
+        """True if the chunk at `offset` is missing."""
+        number = offset // FREE_IN_APP_CHUNK
         return number < len(self._slots) and self._slots[number] == _MISSING
 
     def take(self, offset, data):
-        """Save the piece at `offset` if it is missing. Returns True if the app is complete now:
+        """Save the chunk at `offset` if it is missing. Returns True if the app is complete now:
         then `check` it."""
-        size = min(FREE_IN_PIECE, self._total - offset)
-        if size <= 0 or len(data) != size or offset % FREE_IN_PIECE or not self.lacks(offset):
+        size = min(FREE_IN_APP_CHUNK, self._total - offset)
+        if size <= 0 or len(data) != size or offset % FREE_IN_APP_CHUNK or not self.lacks(offset):
             return False
         self._write(data)
-        self._slots[offset // FREE_IN_PIECE] = self._count
+        self._slots[offset // FREE_IN_APP_CHUNK] = self._count
         self._count += 1
         if self._count < len(self._slots):
-            self._write(bytes(FREE_IN_PIECE - size))
+            self._write(bytes(FREE_IN_APP_CHUNK - size))
             return False
         self._write(self._slots)
         self._write(self._total.to_bytes(2, "little"))
@@ -128,7 +128,7 @@ class Download:
         return True
 
     def check(self):
-        """A generator that checks the complete app, a piece with each `next`. Yields None until
+        """A generator that checks the complete app, a chunk with each `next`. Yields None until
         the result is known; then True if the app can be used, False if it was deleted."""
         for found in _check(self._files, _NEW, self._number):
             if found:
@@ -172,14 +172,14 @@ class AppFile:
             raise ValueError("the app is not complete")
         self._file.seek(end)
         self.total = int.from_bytes(self._file.read(2), "little")
-        self._file.seek(end - pieces_of(self.total))
-        self._slots = self._file.read(pieces_of(self.total))
+        self._file.seek(end - count_chunks(self.total))
+        self._slots = self._file.read(count_chunks(self.total))
 
     def read(self, at):
-        """The bytes from `at` to the end of that piece."""
-        start = at % FREE_IN_PIECE
-        self._file.seek(self._slots[at // FREE_IN_PIECE] * FREE_IN_PIECE + start)
-        return self._file.read(min(FREE_IN_PIECE - start, self.total - at))
+        """The bytes from `at` to the end of that chunk."""
+        start = at % FREE_IN_APP_CHUNK
+        self._file.seek(self._slots[at // FREE_IN_APP_CHUNK] * FREE_IN_APP_CHUNK + start)
+        return self._file.read(min(FREE_IN_APP_CHUNK - start, self.total - at))
 
     def close(self):
         self._file.close()
@@ -266,4 +266,4 @@ class _Module(io.IOBase):
         return count
 
     def ioctl(self, request, argument):
-        return FREE_IN_PIECE if request == _GET_BUFFER_SIZE else 0
+        return FREE_IN_APP_CHUNK if request == _GET_BUFFER_SIZE else 0

@@ -2,7 +2,7 @@
 
 All nodes share the numbers of both (raft.sessions). The leader changes a number, and when that is
 committed, all nodes change their app. A node that was off does so when it has caught up and
-has all pieces (firmware.apps.deploy). The runner of apps reads `runs`, and reports:
+has all chunks (firmware.apps.deploy). The runner of apps reads `runs`, and reports:
 
     started -> (failed -> started)... -> works: it ran well for a minute, and stays
                                       -> give_up: if most nodes report this, all return to the
@@ -24,7 +24,7 @@ from raftnow.raft.wire import FREE_IN_STATUS
 
 # Numbers of four apps: the one that runs here, the one that the cluster runs, the one before,
 # the one that arrives. Then seconds since the change; free KB if they are too few, else 0; how many
-# bytes of bits for missing pieces follow.
+# bytes of bits for missing chunks follow.
 HEAD = "<IIIIIHB"
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
@@ -142,7 +142,7 @@ class AppManager:
         self._status.announce(admin.APP_STATUS, self.status(now_ms), now_ms)
 
     def status(self, now_ms):
-        """The answer to a POLL for APP_STATUS: HEAD, the bits of missing pieces, the name of the
+        """The answer to a POLL for APP_STATUS: HEAD, the bits of missing chunks, the name of the
         module that runs, a newline, and its error. If a newer app was rolled back, another newline
         and the error of that app follow. Both errors are cut to fit into one frame."""
         deployment = self._deployment

@@ -1,15 +1,15 @@
-"""Gets an app to all nodes by radio, in pieces.
+"""Gets an app to all nodes by radio, in chunks.
 
-The client (`raftnow app push`) broadcasts each piece once. Then it asks the nodes which pieces they
+The client (`raftnow app push`) broadcasts each chunk once. Then it asks the nodes which chunks they
 miss, and repeats those. At last it asks the leader to run the app on all nodes
-(firmware.apps.current). A node that was off meanwhile asks the other nodes for the pieces:
+(firmware.apps.current). A node that was off meanwhile asks the other nodes for the chunks:
 
     client                 node                   node that was off          node
-     | ------ PIECE -------> |                     | -- POLL for a piece ----> |
-     | --- POLL: missing? -> |                     | <------ PIECE ----------- |  for all
+     | ---- APP_CHUNK -----> |                     | -- POLL for a chunk ----> |
+     | --- POLL: missing? -> |                     | <---- APP_CHUNK --------- |  for all
      | ---- ADMIN_RUN -----> |  leader
 
-A node accepts only pieces of the app that it wants. Only a client can make it want another one.
+A node accepts only chunks of the app that it wants. Only a client can make it want another one.
 This module is loaded when it is first needed.
 """
 
@@ -21,9 +21,9 @@ from raftnow.raft.message import const
 SPARE_KB = 8  # stay free on the flash, for the crash log
 _ALL_MISSING = b"\xff" * 32
 _FIRST_MISSING = b"\x01"
-_CHECK_PIECES = const(8)  # pieces that are checked together, then the node does other work
+_CHECK_CHUNKS = const(8)  # chunks that are checked together, then the node does other work
 _CHECK_PAUSE_MS = const(5)
-_PAUSE_MS = const(25)  # after each piece, so that they use a tenth of the channel
+_PAUSE_MS = const(25)  # after each chunk, so that they use a tenth of the channel
 _ANSWER_MS = const(100)
 _RARELY_MS = const(5000)  # between two questions if nobody answers
 _TRIES = const(3)  # questions to one node, then another one is asked
@@ -48,12 +48,12 @@ class Deployment:
         self._files = files
         # Numbers of the complete apps; the one that was wanted last is at the end.
         self._complete = app_files.numbers(files)
-        self._wanted = 0  # number of the app whose pieces we accept
+        self._wanted = 0  # number of the app whose chunks we accept
         self._download = None  # the app_files.Download of that app
         self._check = None  # checks the download when it is complete
         self._free_kb = 0  # free KB if that was too little for an app, else 0
-        self._pushed_ms = -_PUSH_MS  # when a client last sent a piece
-        self._due_ms = 0  # when to ask for the next piece
+        self._pushed_ms = -_PUSH_MS  # when a client last sent a chunk
+        self._due_ms = 0  # when to ask for the next chunk
         self._tries = 0  # questions since a node has last answered
         self._peer_position = 0  # which node to ask
 
@@ -75,7 +75,7 @@ class Deployment:
 
     def _go_on_checking(self):
         assert self._check is not None
-        for _ in range(_CHECK_PIECES):
+        for _ in range(_CHECK_CHUNKS):
             found = next(self._check)
             if found is not None:
                 self._check = self._download = None
@@ -86,8 +86,8 @@ class Deployment:
                     self._peer_position += 1
                 return
 
-    def on_piece(self, message):
-        """Handle a PIECE."""
+    def on_app_chunk(self, message):
+        """Handle a APP_CHUNK."""
         number, now_ms = message.digest, self._raft.now_ms
         if self._check is not None:
             return
@@ -111,7 +111,7 @@ class Deployment:
                 self._download = app_files.Download(self._files, number, message.total)
             if self._download.lacks(message.offset):  # if not, it may be a recording
                 self._tries = 0
-                # At a random time, so that nodes that lack the same piece do not ask together.
+                # At a random time, so that nodes that lack the same chunk do not ask together.
                 self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
                 if message.src >= codes.FIRST_CLIENT_ID:
                     self._pushed_ms = now_ms
@@ -146,7 +146,7 @@ class Deployment:
                 app_files.remove(self._files, number)
 
     def _ask(self, number, now_ms):
-        """Ask a node for the next piece: always the same node, as long as it answers."""
+        """Ask a node for the next chunk: always the same node, as long as it answers."""
         raft = self._raft
         if number != self._wanted:
             self._want(number)
@@ -163,30 +163,30 @@ class Deployment:
                 codes.POLL, others[self._peer_position % len(others)] & 0xFF, raft.term
             )
             poll.request = number
-            poll.part = admin.PIECES
+            poll.part = admin.APP_CHUNKS
             poll.level = codes.STALE
             poll.offset = 0 if self._download is None else self._download.wanted()
 
     def on_poll(self, message):
-        """Answer a POLL for a piece."""
+        """Answer a POLL for a chunk."""
         number = message.request
         if number not in self._complete:
             return
         try:
             app = app_files.load(self._files, number)
             data = app.read(message.offset)
-        except app_files.DAMAGES:  # or there is no such piece
+        except app_files.DAMAGES:  # or there is no such chunk
             return
         raft = self._raft
-        piece = raft.outbox.add(codes.PIECE, codes.EVERYONE, raft.term)
-        piece.digest = number
-        piece.total = app.total
-        piece.offset = message.offset
-        piece.data = data
+        chunk = raft.outbox.add(codes.APP_CHUNK, codes.EVERYONE, raft.term)
+        chunk.digest = number
+        chunk.total = app.total
+        chunk.offset = message.offset
+        chunk.data = data
         app.close()
 
     def progress(self):
-        """(number of the app that arrives; bits of its missing pieces; free KB if that is too
+        """(number of the app that arrives; bits of its missing chunks; free KB if that is too
         little for it, else 0)."""
         missing = b"" if self.holds(self._wanted) else _ALL_MISSING
         if self._check is not None:

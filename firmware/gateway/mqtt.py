@@ -88,7 +88,7 @@ class MqttClient:
     def __init__(self, stream, name, user, will, gone_s, now_ms):
         self._stream = stream
         self._in = b""
-        self._out = []  # packets to send; joined, they would need a large free piece of memory
+        self._out = []  # packets to send; joined, they would need a large free block of memory
         self._out_size = 0  # bytes of all these
         self._is_in = False  # the broker has accepted the connection
         self._unanswered = 1  # pings; at first, the CONNECT

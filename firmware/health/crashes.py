@@ -132,7 +132,7 @@ class _Bounded(io.IOBase):
         self._free_bytes = free_bytes
 
     def write(self, data):
-        piece = data[: self._free_bytes]
-        self._free_bytes -= len(piece)
-        self._file.write(piece)
+        chunk = data[: self._free_bytes]
+        self._free_bytes -= len(chunk)
+        self._file.write(chunk)
         return len(data)

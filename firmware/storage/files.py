@@ -13,7 +13,7 @@ FULL = const(28)  # the errno of a full flash, for which MicroPython has no name
 _RESERVE = "reserve."
 _COUNT = const(7)  # blocks: the longest app, and what firmware.apps.deploy leaves free
 _BLOCK_KB = const(4)
-_PIECES = const(16)  # a block is written in this many pieces, to save memory
+_CHUNKS = const(16)  # a block is written in this many chunks, to save memory
 
 
 class Files:
@@ -31,14 +31,14 @@ class Files:
 
     def keep_reserve(self):
         """A generator that fills up the reserve: a block with each `next`, while there is space."""
-        piece = bytes(_BLOCK_KB * 1024 // _PIECES)
+        chunk = bytes(_BLOCK_KB * 1024 // _CHUNKS)
         for number in range(_COUNT):
             name = _RESERVE + str(number)
             if _size(name) != _BLOCK_KB * 1024:
                 try:
                     with open(name, "wb") as file:
-                        for _ in range(_PIECES):
-                            file.write(piece)
+                        for _ in range(_CHUNKS):
+                            file.write(chunk)
                 except OSError:
                     os.remove(name)
                     return

@@ -31,21 +31,21 @@ _PAYLOAD_MAX = RECORD_MAX - _HEAD - _FOOT
 
 _HARD_STATE = const(1)  # term u32, vote u32: in one record, so that they always match
 _EPOCH = const(3)  # epoch u32
-SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, piece: counts when it is complete
+SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk: counts when it is complete
 _IDENTITY = const(5)  # id u8, incarnation u16, chip u32: of the node to which the journal belongs
 # Generation u16 of the cluster (firmware.membership.recovery). Without this record, it is 1.
 _GENERATION = const(6)
 # Index u32, term u32, kind u8, then length u8 and data of each entry. They replace all entries from
 # that index on.
 _ENTRIES = const(7)
-_PIECE = const(160)
+_CHUNK = const(160)
 
 # The least and the most bytes of a payload.
 SIZES = {
     _HARD_STATE: (8, 8),
     _ENTRIES: (10, _PAYLOAD_MAX),
     _EPOCH: (4, 4),
-    SNAPSHOT: (12, 12 + _PIECE),
+    SNAPSHOT: (12, 12 + _CHUNK),
     _IDENTITY: (7, 7),
     _GENERATION: (2, 2),
 }
@@ -144,8 +144,8 @@ class Journal:
     def snapshot(self, snapshot):
         """Write `snapshot`, which replaces the entries up to its index. Later entries stay only if
         the log has the same entry at that index (§7)."""
-        for offset in range(0, max(len(snapshot.image), 1), _PIECE):
-            self._piece(snapshot, offset)
+        for offset in range(0, max(len(snapshot.image), 1), _CHUNK):
+            self._chunk(snapshot, offset)
 
     def needs_compaction(self):
         """True if it is time to `rewrite` the journal, with or without a new snapshot."""
@@ -170,9 +170,9 @@ class Journal:
         self.storage.begin()
         self._sequence = self._end = 0
 
-    def _piece(self, snapshot, offset):
+    def _chunk(self, snapshot, offset):
         self._close()
-        piece = snapshot.image[offset : offset + _PIECE]
+        chunk = snapshot.image[offset : offset + _CHUNK]
         pack_into(
             "<IIHH",
             self._buf,
@@ -182,8 +182,8 @@ class Journal:
             len(snapshot.image),
             offset,
         )
-        self._buf[_HEAD + 12 : _HEAD + 12 + len(piece)] = piece
-        self._append(SNAPSHOT, 12 + len(piece))
+        self._buf[_HEAD + 12 : _HEAD + 12 + len(chunk)] = chunk
+        self._append(SNAPSHOT, 12 + len(chunk))
 
     def _append(self, kind, length):
         buf = self._buf

@@ -209,9 +209,9 @@ class RingStorage(JournalStorage):
         """The next `n` bytes of this part, fewer at its end. A part is a sector."""
         if self._pos >= self._end:
             return b""
-        piece = bytes(self._buffer[self._pos : self._pos + n])
-        self._pos += len(piece)
-        return piece
+        chunk = bytes(self._buffer[self._pos : self._pos + n])
+        self._pos += len(chunk)
+        return chunk
 
     def next_part(self):
         """Go to the next part. Returns the sequence number of the last record before it, None if
@@ -427,10 +427,10 @@ class RingStorage(JournalStorage):
         expected."""
         self._flash.writeblocks(sector, data, at)
         for begin in range(0, len(data), len(_BLANK)):
-            piece = data[begin : begin + len(_BLANK)]
-            back = self._view[: len(piece)]
+            chunk = data[begin : begin + len(_BLANK)]
+            back = self._view[: len(chunk)]
             self._flash.readblocks(sector, back, at + begin)
-            if back != piece:
+            if back != chunk:
                 raise OSError(_EIO)
 
     def _has_mark(self, sector, at):
@@ -454,7 +454,7 @@ class RingStorage(JournalStorage):
     def _is_blank(self, sector, at):
         """True if nothing is programmed from byte `at` to the end of `sector`."""
         while at < SECTOR:
-            at = min(at, SECTOR - len(_BLANK))  # always a full piece: that makes no garbage
+            at = min(at, SECTOR - len(_BLANK))  # always a full chunk: that makes no garbage
             self._flash.readblocks(sector, self._small, at)
             if self._small != _BLANK:
                 return False

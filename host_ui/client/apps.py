@@ -8,7 +8,7 @@ from struct import calcsize, unpack_from
 from typing import TYPE_CHECKING
 
 from raftnow.firmware.admin import APP_STATUS
-from raftnow.firmware.apps.app_files import FREE_IN_PIECE, pieces_of
+from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK, count_chunks
 from raftnow.firmware.apps.current import HEAD
 from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.radio.airtime import FAR, airtime_us
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from raftnow.host_ui.client.client import Client
 
 AIRTIME_SHARE = 0.1
-ASK_EVERY = 4  # pieces, before one node is asked how much it has
+ASK_EVERY = 4  # chunks, before one node is asked how much it has
 STEP_MS = 500  # how long to wait while another client sends an app
-ROUNDS_MAX = 200  # how often missing pieces are sent again: a bad radio needs far fewer
+ROUNDS_MAX = 200  # how often missing chunks are sent again: a bad radio needs far fewer
 TRIES = 3  # to get an answer from a majority: the radio may be busy for a while
 
 
@@ -51,7 +51,7 @@ class AppStatus:
     shall_run: int  # the app of the cluster, as far as this node knows
     before: int  # the one before `shall_run`, to go back to; the same number if there is none
     coming: int  # the app that was last sent to the node
-    missing: frozenset[int]  # offsets of the pieces of `coming` that the node still needs
+    missing: frozenset[int]  # offsets of the chunks of `coming` that the node still needs
     free_kb: int  # free flash if an app did not fit, else 0
     since_s: int
     name: str  # the file that runs; empty: none
@@ -70,7 +70,7 @@ class AppStatus:
     def share(self, size: int) -> float | None:
         """How much of the next app, of `size` bytes, has arrived, 0 to 1; None: all of it."""
         missing = sum(offset < size for offset in self.missing)
-        return 1 - missing / pieces_of(size) if missing else None
+        return 1 - missing / count_chunks(size) if missing else None
 
     @classmethod
     def read(cls, data: bytes) -> AppStatus:
@@ -80,7 +80,9 @@ class AppStatus:
             raise ValueError("too short for what a node says about its apps")
         runs, shall_run, before, coming, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
-        missing = frozenset(FREE_IN_PIECE * n for n in range(bits.bit_length()) if bits >> n & 1)
+        missing = frozenset(
+            FREE_IN_APP_CHUNK * n for n in range(bits.bit_length()) if bits >> n & 1
+        )
         module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = module and module + ".py"
@@ -112,7 +114,7 @@ class Push:
         if self._missing:
             if now_ms >= self._due_ms:
                 offset = self._missing.pop(0)
-                length = self._client.piece(self._number, self._image, offset, now_ms)
+                length = self._client.send_app_chunk(self._number, self._image, offset, now_ms)
                 self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
                 turn, rest = divmod(len(self._missing), ASK_EVERY)
                 if not rest:  # its answer shows how far it is, also in other windows
@@ -127,7 +129,7 @@ class Push:
         return False
 
     def _take_answers(self, now_ms):
-        """See which pieces the nodes miss; True if all is done."""
+        """See which chunks the nodes miss; True if all is done."""
         needed_kb = len(self._image) // 1024 + SPARE_KB
         wanted = set()
         has_turn = not self._rounds
@@ -141,7 +143,7 @@ class Push:
                 else:
                     self._count -= 1  # a client in the place of a node runs no apps
                 continue
-            # The first piece says which app comes. The node may have the other pieces already.
+            # The first chunk says which app comes. The node may have the other chunks already.
             missing = running.missing if running.coming == self._number else {0}
             has_turn = has_turn or running.coming == self._number
             wanted |= missing

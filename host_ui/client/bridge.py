@@ -60,16 +60,16 @@ def run(port, host, udp_port, on_progress, until=lambda: False):
                 with contextlib.suppress(OSError):
                     line.open()
                 continue
-            *pieces, pending = pending[-_TEXT_MAX:].split(END)
-            for piece in pieces:
-                unwrapped = unwrap(piece)
+            *chunks, pending = pending[-_TEXT_MAX:].split(END)
+            for chunk in chunks:
+                unwrapped = unwrap(chunk)
                 if unwrapped is not None:
                     last, address = unwrapped[0] or last, unwrapped[1]
                     destination = socket.inet_ntoa(address[:4]), int.from_bytes(address[4:], "big")
                     with contextlib.suppress(OSError):
                         udp.sendto(last, destination)
-                elif piece.strip():
-                    on_progress(piece.decode(errors="replace").strip())
+                elif chunk.strip():
+                    on_progress(chunk.decode(errors="replace").strip())
             if not last and asked_s and time.monotonic() - asked_s > _SILENT_S:
                 text = 'nothing but text comes from %s: is it a collector with link = "serial"?'
                 raise BridgeError(text % port)

@@ -21,7 +21,7 @@ from raftnow.collector import protocol
 from raftnow.firmware import faults
 from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, DATABASE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
-from raftnow.firmware.apps.app_files import FREE_IN_PIECE
+from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.database import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.faults import FAULT_TEXTS
@@ -33,6 +33,7 @@ from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACK,
     ANNOUNCE,
+    APP_CHUNK,
     APPEND,
     DISCOVER,
     EPOCH_LIMIT,
@@ -40,7 +41,6 @@ from raftnow.raft.message import (
     FIRST_CLIENT_ID,
     LINEARIZABLE,
     NOBODY,
-    PIECE,
     RESULT,
     STATUS,
     Message,
@@ -217,16 +217,16 @@ class Client:
         words = "%s: %d" % (ADMIN_TEXTS[operation], target)
         return self._start(node, now_ms, words, target=target, operation=operation)
 
-    def piece(self, app: int, image: bytes, offset: int, now_ms: int) -> int:
+    def send_app_chunk(self, app: int, image: bytes, offset: int, now_ms: int) -> int:
         """Send all nodes the next part of an app: as much of `image` after `offset` as fits
         into a frame. Returns the length of the frame."""
         message = Message()
-        message.type = PIECE
+        message.type = APP_CHUNK
         message.dst = EVERYONE
         message.digest = app
         message.total = len(image)
         message.offset = offset
-        message.data = image[offset : offset + FREE_IN_PIECE]
+        message.data = image[offset : offset + FREE_IN_APP_CHUNK]
         return self._send(message, now_ms)
 
     def fault(

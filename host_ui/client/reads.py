@@ -30,7 +30,7 @@ from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
-PIECE_MS = 150  # a node that was asked for the next piece of its database has answered by then
+CHUNK_MS = 150  # a node that was asked for the next chunk of its database has answered by then
 EVERY_MS = 2000  # each node is polled this often: acks do not contain role, vote and uptime
 AGAIN_MS = 300  # before a node with news is polled again
 AIRTIME_SHARE = 0.02
@@ -69,8 +69,8 @@ class KnownNode:
         None: not now."""
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.last_seen_ms < REACHABLE_MS:
-            is_begun = self.poll is not None and not self.poll.finished and self.poll.pieces.moment
-            if is_begun and waited_ms >= PIECE_MS:
+            is_begun = self.poll is not None and not self.poll.finished and self.poll.chunks.moment
+            if is_begun and waited_ms >= CHUNK_MS:
                 return 0
             if self._has_news() and waited_ms >= AGAIN_MS:
                 return 2 if self.stated in known else 1
@@ -114,14 +114,14 @@ class Reads:
         return reading
 
     def _ask(self, reading, now_ms):
-        """Ask for the first piece that is missing."""
+        """Ask for the first chunk that is missing."""
         message = Message()
         message.type = POLL
         message.dst = reading.node
         message.request = reading.request
         message.part = reading.part
-        message.offset = len(reading.pieces.data)
-        # The first piece was confirmed by a majority. The others only have to be of that moment.
+        message.offset = len(reading.chunks.data)
+        # The first chunk was confirmed by a majority. The others only have to be of that moment.
         message.level = STALE if message.offset else reading.level
         length = self._send(message, now_ms)
         reading.due_ms = now_ms + RESEND_MS
@@ -189,9 +189,9 @@ class Reads:
         seen.answer_length = length
         # This answer is newer than the last ack.
         seen.stated = moment = message.applied_index, message.digest
-        if message.offset != len(reading.pieces.data):
+        if message.offset != len(reading.chunks.data):
             return None
-        whole = reading.pieces.take(message)
+        whole = reading.chunks.take(message)
         if whole is None:
             self._ask(reading, now_ms)
             return None

@@ -93,14 +93,14 @@ class Command:
 
 
 @dataclass(slots=True)
-class Pieces:
+class Chunks:
     """Collects a snapshot that comes in several frames, all of the same moment."""
 
     data: bytearray = field(default_factory=bytearray)
     moment: tuple | None = None  # (applied index, digest, total); None: no snapshot is under way
 
     def take(self, message) -> bytes | None:
-        """Add the piece in `message`, a STATUS. Returns the whole snapshot if it is complete."""
+        """Add the chunk in `message`, a STATUS. Returns the whole snapshot if it is complete."""
         moment = (message.applied_index, message.digest, message.total)
         if message.offset == 0 or moment != self.moment:
             self.data.clear()
@@ -132,7 +132,7 @@ class Reading:
     elapsed_ms: int = 0
     reason: str = ""
     due_ms: int = 0
-    pieces: Pieces = field(default_factory=Pieces)
+    chunks: Chunks = field(default_factory=Chunks)
 
     @property
     def finished(self) -> bool:

@@ -29,7 +29,7 @@ class ObservedLog:
             raise ValueError("no log begins at %s and ends at %d" % (starts[:3], self.last))
 
     @classmethod
-    def piece(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "ObservedLog":
+    def segment(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "ObservedLog":
         """The entry `prev`, and after it entries of `terms`, as in an AppendEntries."""
         runs = [(prev, prev_term)]
         for index, term in enumerate(terms, prev + 1):
@@ -55,9 +55,9 @@ class ObservedLog:
             return None
         return ObservedLog([run for run in self.runs if run[0] <= last], last)
 
-    def with_piece(self, piece: "ObservedLog") -> "ObservedLog":
-        """This log, once it is known that it contains `piece` of a leader's log."""
-        runs, last = list(piece.runs), piece.last
+    def with_segment(self, segment: "ObservedLog") -> "ObservedLog":
+        """This log, once it is known that it contains `segment` of a leader's log."""
+        runs, last = list(segment.runs), segment.last
         start, term = runs[0]
         if start >= self.first and self.term_at(last) == runs[-1][1]:
             return self  # nothing new
@@ -72,6 +72,6 @@ class ObservedLog:
 
     def ending(self, index: int, term: int) -> "ObservedLog":
         """This log, once its node has stated that its last entry is `index`, of `term`."""
-        log = self.with_piece(ObservedLog([(index, term)], index)).up_to(index)
+        log = self.with_segment(ObservedLog([(index, term)], index)).up_to(index)
         assert log is not None  # it contains `index`
         return log

@@ -122,15 +122,15 @@ class _Trusted(SecretRing):
 
 
 class Writer:
-    """Creates the file `path`, and writes `pieces` (bytes). Raises RecordingError, also if the file
+    """Creates the file `path`, and writes `chunks` (bytes). Raises RecordingError, also if the file
     exists."""
 
-    def __init__(self, path: str, pieces: Iterable[bytes] = ()):
+    def __init__(self, path: str, chunks: Iterable[bytes] = ()):
         self.path = path
         with self._explained():
             self._file = open_private(path)
-        for piece in pieces:
-            self.write(piece)
+        for chunk in chunks:
+            self.write(chunk)
 
     @contextmanager
     def _explained(self):

@@ -88,7 +88,7 @@ class History:
         self._event_count = self.model.event_count
 
     def written(self) -> Iterator[bytes]:
-        """Yield the content of a recording of all that is kept, in pieces."""
+        """Yield the content of a recording of all that is kept, in chunks."""
         yield header(self.cluster, self.wall_ms)
         yield b"".join(self._lines)
 

@@ -24,10 +24,10 @@ async function load(archives, told, get) {
     const response = await get(type ? `${address}.packed` : address);
     if (!response.ok) throw new Error(`${address}: ${response.status} ${response.statusText}`);
     const count = new TransformStream({
-      transform(piece, out) {
-        loaded += piece.length;
+      transform(chunk, out) {
+        loaded += chunk.length;
         told(loaded);
-        out.enqueue(piece);
+        out.enqueue(chunk);
       },
     });
     const body = response.body.pipeThrough(count);

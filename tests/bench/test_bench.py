@@ -105,8 +105,8 @@ def test_a_node_that_missed_more_than_the_log_keeps_gets_a_snapshot():
     assert 0 < near["seconds"] and near["airtime_ms"] < far["airtime_ms"]
 
 
-def test_a_node_gets_each_piece_of_a_snapshot_once():
-    """A snapshot of 4 KB is sent with as many frames as it has pieces."""
+def test_a_node_gets_each_chunk_of_a_snapshot_once():
+    """A snapshot of 4 KB is sent with as many frames as it has chunks."""
     cluster = BenchCluster(5)
     cluster.fill(30)
     off = [me for me in cluster.world.nodes if me != cluster.world.leader()][:2]
@@ -120,9 +120,9 @@ def test_a_node_gets_each_piece_of_a_snapshot_once():
         cluster.world.restart(me)
     cluster.settled()
     leader = cluster.world.nodes[cluster.world.leader()].raft
-    pieces = len(off) * -(-len(leader.snapshot.image) // FREE_IN_SNAPSHOT)
+    chunks = len(off) * -(-len(leader.snapshot.image) // FREE_IN_SNAPSHOT)
     for kind in (SNAPSHOT, SNAPSHOT_ACK):  # one may meet a heartbeat on the air, and comes again
-        assert pieces <= sum(said == kind for said, _ in kinds) <= pieces + 1
+        assert chunks <= sum(said == kind for said, _ in kinds) <= chunks + 1
     assert sum(kind == APPEND and is_long for kind, is_long in kinds) <= 3 * len(off)
 
 

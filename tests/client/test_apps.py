@@ -11,7 +11,7 @@ from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.database import set_command
-from raftnow.raft.message import ADMIN_REQUEST, COMMITTED, PIECE, POLL, STALE, STATUS
+from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK, COMMITTED, POLL, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_storage import MemoryFiles
 from raftnow.tools.sim.rng import Rng
@@ -19,7 +19,7 @@ from tests.portable.network import make_message
 from tests.portable.testbed import SECRET, Testbed
 
 SIZE = 20_000
-PIECES_A_SECTOR = 4096 // app_files.FREE_IN_PIECE
+CHUNKS_A_SECTOR = 4096 // app_files.FREE_IN_APP_CHUNK
 ERASE_MS = 60
 
 
@@ -117,7 +117,7 @@ def workshop(monkeypatch):
 
     def slow(incoming, offset, data):
         """The file system erases a sector before it writes; the node does nothing meanwhile."""
-        if incoming.lacks(offset) and incoming._count % PIECES_A_SECTOR == 0:
+        if incoming.lacks(offset) and incoming._count % CHUNKS_A_SECTOR == 0:
             number = next(b.number for b in made[-1].on() if b.files is incoming._files)
             made[-1].erased_ms[number] = made[-1].now_ms + ERASE_MS
         return take(incoming, offset, data)
@@ -174,7 +174,7 @@ def test_a_push_that_fails_says_why(workshop):
 
 
 def test_a_client_waits_no_longer_than_for_an_erase(workshop):
-    """All nodes erase at the same moment, as the same piece begins a sector on each."""
+    """All nodes erase at the same moment, as the same chunk begins a sector on each."""
     shop = workshop()
     push = shop.push(image_of(b"a"))
     writes = []
@@ -233,8 +233,8 @@ def test_a_node_that_was_off_gets_it_from_the_others(workshop):
     shop.frames.clear()
     shop.boot(1, 2)
     assert shop.run(20_000, lambda: shop.apps() == {number_of(image)})
-    said = len(shop.recorded(PIECE))
-    assert said < 1.6 * app_files.pieces_of(SIZE), "a piece that one node asks for reaches both"
+    said = len(shop.recorded(APP_CHUNK))
+    assert said < 1.6 * app_files.count_chunks(SIZE), "a chunk that one node asks for reaches both"
 
 
 def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
@@ -248,7 +248,7 @@ def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
 
 
-def test_recorded_pieces_and_strangers_bring_no_app(workshop):
+def test_recorded_chunks_and_strangers_bring_no_app(workshop):
     shop = workshop(n=3)
     old, new = image_of(b"a", 500), image_of(b"b", 500)
     sent = []
@@ -256,12 +256,12 @@ def test_recorded_pieces_and_strangers_bring_no_app(workshop):
         push = shop.pushes(image)
         assert shop.run(9000, lambda push=push: next(push))
         assert shop.run(500, shop.is_one)
-        sent.append([frame for frame in shop.from_client if frame[1] == PIECE])
+        sent.append([frame for frame in shop.from_client if frame[1] == APP_CHUNK])
         shop.from_client.clear()
     stranger = Client(
         "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
     )
-    stranger.piece(number_of(old), old, 0, shop.now_ms)
+    stranger.send_app_chunk(number_of(old), old, 0, shop.now_ms)
     forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
     for number in shop.nodes:
         app_files.remove(shop[number].files, number_of(old))
@@ -297,14 +297,14 @@ def test_a_patch_arrives_like_an_app_and_recorded_admin_requests_change_nothing(
     assert patches() == {number_of(image)}
 
 
-def test_a_recorded_piece_does_not_stop_a_node_from_asking(workshop):
-    """An old piece, recorded and sent again each second."""
+def test_a_recorded_chunk_does_not_stop_a_node_from_asking(workshop):
+    """An old chunk, recorded and sent again each second."""
     shop = workshop(n=3)
     shop[1].off()
     image = image_of(b"a")
     push = shop.pushes(image)
     assert shop.run(20_000, lambda: next(push))
-    recorded = [frame for frame in shop.from_client if frame[1] == PIECE][0]
+    recorded = [frame for frame in shop.from_client if frame[1] == APP_CHUNK][0]
     shop.run(3000)
     shop.boot(1)
 
@@ -427,7 +427,7 @@ def test_a_node_with_a_full_flash_writes_nothing_and_asks_rarely(workshop):
     shop.boot(1)
     shop.frames.clear()
     shop.run(20_000)
-    assert shop[1].files.names() == [] and len(shop.recorded(PIECE)) < 10
+    assert shop[1].files.names() == [] and len(shop.recorded(APP_CHUNK)) < 10
 
 
 def test_a_push_says_which_flash_is_full(workshop):
@@ -456,7 +456,7 @@ def test_a_node_restarts_with_the_patch_that_it_was_told(workshop):
 
 
 def test_a_damaged_file_does_not_stop_a_node(workshop):
-    """Its last bytes say where the pieces are, and may say anything."""
+    """Its last bytes say where the chunks are, and may say anything."""
     shop = workshop(n=3)
     push = shop.pushes(image_of(b"a", 2000))
     assert shop.run(20_000, lambda: next(push))

@@ -444,7 +444,7 @@ def test_a_database_that_changes_often_arrives_whole():
     one, nodes = client(), [FakeNode(node_id) for node_id in range(1, 6)]
     whole = 0
     for now_ms in range(0, 30000, 5):
-        index = 1 + now_ms // 200  # a change each 200 ms, in a database of three pieces
+        index = 1 + now_ms // 200  # a change each 200 ms, in a database of three chunks
         values = {key: "%040d" % index for key in range(10)}
         if now_ms % 50 == 0:
             digest = holding(values).digest()
@@ -490,7 +490,7 @@ def test_a_node_with_news_is_polled_before_its_turn():
 
 
 def answer(one, node, values, offset=0, size=None, **fields):
-    """Read from `node`, which answers with a piece of `values`."""
+    """Read from `node`, which answers with a chunk of `values`."""
     one.read(node.codec.src, 0, STALE)
     poll = sent(one)[-1]
     one.datagram(node.status(one.id, poll.request, values, offset, size, **fields), 0)
@@ -551,7 +551,7 @@ def test_a_reboot_forgets_the_database():
     assert one.databases() == {}
 
 
-def test_a_database_in_pieces():
+def test_a_database_in_chunks():
     one, node = client(), FakeNode(3)
     values = [1000 + i for i in range(70)]
     one.datagram(node.says(ACK, 1, applied_index=1), 0)
@@ -561,15 +561,15 @@ def test_a_database_in_pieces():
         poll = poll_in(one, now_ms)
         if poll is not None:
             offsets.append(poll.offset)
-            piece = node.status(one.id, poll.request, values, poll.offset, 150)
-            one.datagram(piece, now_ms)
+            chunk = node.status(one.id, poll.request, values, poll.offset, 150)
+            one.datagram(chunk, now_ms)
     assert offsets == [0, 150, 300]
     assert one.databases() == {3: (7, dict(enumerate(values)))}
     images = [h.database for h in one.received() if h.database]
     assert [database.database_of(image).values for image in images] == [dict(enumerate(values))]
 
 
-def test_pieces_of_two_applied_indexes_are_never_joined():
+def test_chunks_of_two_applied_indexes_are_never_joined():
     one, node = client(), FakeNode(3)
     old, new = [1000] * 40, [2000] * 40
     request = one.read(3, 0, STALE).request

@@ -5,10 +5,10 @@ import gc
 import pytest
 
 from raftnow.firmware.admin import ADMIN_RUN
-from raftnow.firmware.apps.app_files import FREE_IN_PIECE
+from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.apps import AppStatus
-from raftnow.raft.message import FIRST_CLIENT_ID, PIECE
+from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
 from raftnow.tools.boards.apps import pack
 from tests import app_endings
 from tests.demo.test_apps import EXAMPLES, runs, shown
@@ -32,13 +32,13 @@ def push(world, name, source):
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
     apps = world.nodes[leader].driver.apps
-    for offset in range(0, len(app.image), FREE_IN_PIECE):
-        piece = {"digest": app.number, "total": len(app.image), "offset": offset}
-        piece["data"] = app.image[offset : offset + FREE_IN_PIECE]
+    for offset in range(0, len(app.image), FREE_IN_APP_CHUNK):
+        chunk = {"digest": app.number, "total": len(app.image), "offset": offset}
+        chunk["data"] = app.image[offset : offset + FREE_IN_APP_CHUNK]
         world.touch(
             leader,
-            lambda _, p=piece: apps.deployment().on_piece(
-                make_message(PIECE, FIRST_CLIENT_ID, **p)
+            lambda _, p=chunk: apps.deployment().on_app_chunk(
+                make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
             ),
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)

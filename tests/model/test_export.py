@@ -49,8 +49,8 @@ def items():
     return RandomRecording(6).items(400)
 
 
-def rows(pieces):
-    return list(csv.DictReader(b"".join(pieces).decode().splitlines()))
+def rows(chunks):
+    return list(csv.DictReader(b"".join(chunks).decode().splitlines()))
 
 
 def test_each_frame_and_note_has_a_line(tmp_path, items):

@@ -25,7 +25,7 @@ def appended(log, prev, entries):
 
 @pytest.mark.parametrize("seed", range(30))
 def test_a_log_is_never_wrong_about_its_node(seed):
-    """From pieces of logs, of which some are missed, we never conclude a wrong term."""
+    """From segments of logs, of which some are missed, we never conclude a wrong term."""
     rng = Rng(seed)
     node, known, leader, term = [], None, [], 0
     for _ in range(60):
@@ -36,13 +36,13 @@ def test_a_log_is_never_wrong_about_its_node(seed):
         prev = rng.below(min(len(leader), len(node)) + 1)
         while prev and node[prev - 1] != leader[prev - 1]:
             prev -= 1
-        piece = leader[prev : prev + rng.below(5)]
-        node = appended(node, prev, piece)
+        segment = leader[prev : prev + rng.below(5)]
+        node = appended(node, prev, segment)
         if rng.one_in(4):
             continue  # nobody heard it
-        heard = ObservedLog.piece(prev, leader[prev - 1] if prev else 0, piece)
-        known = heard if known is None else known.with_piece(heard)
-        for index in range(max(1, prev), prev + len(piece) + 1):
+        heard = ObservedLog.segment(prev, leader[prev - 1] if prev else 0, segment)
+        known = heard if known is None else known.with_segment(heard)
+        for index in range(max(1, prev), prev + len(segment) + 1):
             assert known.term_at(index) == node[index - 1]
         if rng.one_in(3):
             known = known.ending(len(node), node[-1] if node else 0)
@@ -51,19 +51,19 @@ def test_a_log_is_never_wrong_about_its_node(seed):
 
 
 def test_a_gap_within_a_term_is_filled():
-    log = ObservedLog.piece(3, 1, [1, 2]).with_piece(ObservedLog.piece(9, 2))
+    log = ObservedLog.segment(3, 1, [1, 2]).with_segment(ObservedLog.segment(9, 2))
     assert terms(log) == [None, None, 1, 1, 2, 2, 2, 2, 2]
     assert (
-        log.with_piece(ObservedLog.piece(12, 3)).first == 12
+        log.with_segment(ObservedLog.segment(12, 3)).first == 12
     )  # the entries between may be of term 2 or 3
 
 
 def test_a_conflict_deletes_what_follows_and_nothing_else_does():
-    log = ObservedLog.piece(0, 0, [1, 1, 1, 2, 2])
-    assert terms(log.with_piece(ObservedLog.piece(1, 1, [1]))) == [1, 1, 1, 2, 2]
-    assert terms(log.with_piece(ObservedLog.piece(3, 1, [3]))) == [1, 1, 1, 3]
+    log = ObservedLog.segment(0, 0, [1, 1, 1, 2, 2])
+    assert terms(log.with_segment(ObservedLog.segment(1, 1, [1]))) == [1, 1, 1, 2, 2]
+    assert terms(log.with_segment(ObservedLog.segment(3, 1, [3]))) == [1, 1, 1, 3]
     assert terms(log.ending(2, 1)) == [1, 1]
-    assert log.up_to(9) is log and ObservedLog.piece(4, 2).up_to(3) is None
+    assert log.up_to(9) is log and ObservedLog.segment(4, 2).up_to(3) is None
 
 
 def test_an_impossible_log_is_rejected():

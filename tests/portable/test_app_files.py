@@ -1,11 +1,11 @@
-"""An app arrives in pieces, and its file can be imported. Damaged files are deleted."""
+"""An app arrives in chunks, and its file can be imported. Damaged files are deleted."""
 
 import os
 import sys
 from hashlib import sha256
 
 from raftnow.firmware.apps import app_files
-from raftnow.firmware.apps.app_files import FREE_IN_PIECE
+from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
 from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.storage.files import Files
 from raftnow.tools.sim.rng import Rng
@@ -52,24 +52,27 @@ def number_of(image):
 
 
 def arrive(image, rng):
-    """All pieces arrive in random order, some of them twice. Returns the app's number."""
+    """All chunks arrive in random order, some of them twice. Returns the app's number."""
     number = number_of(image)
     download = app_files.Download(FILES, number, len(image))
-    offsets = list(range(0, len(image), FREE_IN_PIECE))
+    offsets = list(range(0, len(image), FREE_IN_APP_CHUNK))
     while offsets:
         assert download.wanted() == min(offsets)
         assert not app_files.is_whole(FILES, number)
         offset = offsets[rng.below(len(offsets))]
-        assert download.missing()[offset // FREE_IN_PIECE // 8] >> offset // FREE_IN_PIECE % 8 & 1
+        assert (
+            download.missing()[offset // FREE_IN_APP_CHUNK // 8] >> offset // FREE_IN_APP_CHUNK % 8
+            & 1
+        )
         offsets.remove(offset)
-        data = image[offset : offset + FREE_IN_PIECE]
+        data = image[offset : offset + FREE_IN_APP_CHUNK]
         assert download.take(offset, data) == (not offsets)
         assert not offsets or not download.take(offset, data)
     assert [found for found in download.check() if found is not None] == [True]
     return number
 
 
-def test_pieces_may_arrive_in_any_order_and_the_flash_hardly_wears():
+def test_chunks_may_arrive_in_any_order_and_the_flash_hardly_wears():
     """At most the blocks of the app and four more are erased."""
     rng = Rng(1)
     with Elsewhere("apps") as folder:
@@ -83,8 +86,8 @@ def test_pieces_may_arrive_in_any_order_and_the_flash_hardly_wears():
             if folder.disk:
                 assert folder.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
             app = app_files.load(FILES, kept[-1])
-            assert b"".join([app.read(at) for at in range(0, _SIZE, FREE_IN_PIECE)]) == image
-            assert app.read(300) == image[300 : 2 * FREE_IN_PIECE]
+            assert b"".join([app.read(at) for at in range(0, _SIZE, FREE_IN_APP_CHUNK)]) == image
+            assert app.read(300) == image[300 : 2 * FREE_IN_APP_CHUNK]
             app.close()
         assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
         assert [app_files.is_whole(FILES, number) for number in kept[-4:]] == [
@@ -112,7 +115,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
     number = number_of(image)
     with Elsewhere("apps"):
         download = app_files.Download(FILES, number, len(image))
-        download.take(0, image[:FREE_IN_PIECE])
+        download.take(0, image[:FREE_IN_APP_CHUNK])
         download.close()
         assert not app_files.is_whole(FILES, number)
         arrive(image, Rng(3))
@@ -128,12 +131,17 @@ def test_an_incomplete_or_damaged_app_is_deleted():
             assert not app_files.is_whole(FILES, number)
 
 
-def test_a_wrong_piece_is_ignored():
-    image = image_of(b"a", 2 * FREE_IN_PIECE)
+def test_a_wrong_chunk_is_ignored():
+    image = image_of(b"a", 2 * FREE_IN_APP_CHUNK)
     with Elsewhere("apps"):
         download = app_files.Download(FILES, 1, len(image))
-        whole = bytes(FREE_IN_PIECE)
-        for offset, data in ((1, whole), (0, whole[1:]), (2 * FREE_IN_PIECE, b""), (9999, whole)):
+        whole = bytes(FREE_IN_APP_CHUNK)
+        for offset, data in (
+            (1, whole),
+            (0, whole[1:]),
+            (2 * FREE_IN_APP_CHUNK, b""),
+            (9999, whole),
+        ):
             assert not download.take(offset, data)
         assert download.wanted() == 0
         download.close()
@@ -142,15 +150,15 @@ def test_a_wrong_piece_is_ignored():
 
 def test_an_app_that_does_not_fit_leaves_nothing():
     """With more or less space on the flash, but never enough."""
-    image = image_of(b"a", 40 * FREE_IN_PIECE)
+    image = image_of(b"a", 40 * FREE_IN_APP_CHUNK)
     for free in range(0, 4 * _BLOCK, _BLOCK):
         with Elsewhere("apps") as folder:
             if folder.disk:
                 fill(free)
             download = app_files.Download(FILES, number_of(image), len(image))
             try:
-                for offset in range(0, free + _BLOCK, FREE_IN_PIECE):
-                    download.take(offset, image[offset : offset + FREE_IN_PIECE])
+                for offset in range(0, free + _BLOCK, FREE_IN_APP_CHUNK):
+                    download.take(offset, image[offset : offset + FREE_IN_APP_CHUNK])
             except OSError:
                 pass
             download.close()
@@ -159,7 +167,7 @@ def test_an_app_that_does_not_fit_leaves_nothing():
 
 def test_an_app_can_arrive_while_another_one_fills_the_flash():
     """It uses the reserve. An app that never becomes complete gives the reserve back."""
-    image = image_of(b"a", 50 * FREE_IN_PIECE)
+    image = image_of(b"a", 50 * FREE_IN_APP_CHUNK)
     with Elsewhere("apps") as folder:
         for _ in FILES.keep_reserve():
             pass
@@ -167,9 +175,9 @@ def test_an_app_can_arrive_while_another_one_fills_the_flash():
         assert kept_kb > len(image) // 1024 + SPARE_KB
         for stops_after in (30, 50):
             download = app_files.Download(FILES, number_of(image), len(image))
-            for offset in range(0, stops_after * FREE_IN_PIECE, FREE_IN_PIECE):
+            for offset in range(0, stops_after * FREE_IN_APP_CHUNK, FREE_IN_APP_CHUNK):
                 use_all_space(folder)
-                download.take(offset, image[offset : offset + FREE_IN_PIECE])
+                download.take(offset, image[offset : offset + FREE_IN_APP_CHUNK])
             if stops_after < 50:
                 download.close()
                 assert FILES.reserve_kb() == kept_kb

@@ -1,4 +1,4 @@
-"""Apps on simulated nodes: they arrive in pieces, as source, and all nodes run the same
+"""Apps on simulated nodes: they arrive in chunks, as source, and all nodes run the same
 one."""
 
 import pytest
@@ -45,7 +45,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
 
 
 def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
-    """Else all nodes would wait for pieces that perhaps no node has."""
+    """Else all nodes would wait for chunks that perhaps no node has."""
     world = led(2)
     apps = world.nodes[world.leader()].driver.apps
     with pytest.raises(Busy):

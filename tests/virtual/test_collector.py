@@ -263,6 +263,6 @@ def test_datagrams_pass_through_a_console():
     address, other = b"\x0a\0\0\1\x14\xbe", b"\x7d\x5d\x03\x23\x14\xbe"
     line = b"raftnow: text\r\n" + wrap(address, data) + b"\r\nmore" + wrap(other, b"")
     assert not set(b"\x03\x04\x0a\x0d") & set(wrap(address, data))
-    pieces = line.split(b"\x7e")
-    assert [unwrap(p) for p in pieces if unwrap(p)] == [(data, address), (b"", other)]
+    chunks = line.split(b"\x7e")
+    assert [unwrap(p) for p in chunks if unwrap(p)] == [(data, address), (b"", other)]
     assert unwrap(wrap(address, data)[1:-1][:-1]) is None

@@ -11,7 +11,7 @@ from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import number_of
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import ADMIN_REQUEST, PIECE
+from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK
 from raftnow.tools.boards.apps import PackedApp
 from raftnow.tools.boards.apps import push as send
 from raftnow.tools.cli import apps
@@ -186,7 +186,7 @@ def test_the_command_or_the_collector_dies_and_the_next_push_works(site, monkeyp
         site.boards.kill(COLLECTOR)
         threading.Timer(2, site.boards.start, [COLLECTOR]).start()
 
-    moments = [(PIECE, 1), (PIECE, 5), (PIECE, 7), (ADMIN_REQUEST, 1)]
+    moments = [(APP_CHUNK, 1), (APP_CHUNK, 5), (APP_CHUNK, 7), (ADMIN_REQUEST, 1)]
     for number, (kind, count) in enumerate(moments):
         for end in (killed, switched_off):
             with monkeypatch.context() as patch:

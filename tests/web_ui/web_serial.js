@@ -114,10 +114,10 @@ if (self.isSecureContext) {
       const end = () => void (this.#writable = null);
       this.#writable = new WritableStream({
         start: (sink) => void (this.#sink = sink),
-        write: async (piece) => {
-          if (!ArrayBuffer.isView(piece) && !(piece instanceof ArrayBuffer))
+        write: async (chunk) => {
+          if (!ArrayBuffer.isView(chunk) && !(chunk instanceof ArrayBuffer))
             throw new TypeError("The provided value is not of type '(ArrayBuffer or ArrayBufferView)'.");
-          if (await this.#line.ask(piece)) return;
+          if (await this.#line.ask(chunk)) return;
           this.#writable = null;
           throw new DOMException("An unknown system error has occurred.", "UnknownError");
         },
@@ -162,12 +162,12 @@ if (self.isSecureContext) {
       this.#isWanted = false;
       const request = this.#source.byobRequest;
       const [first] = this.#come;
-      const piece = first.slice(0, Math.min(this.#size, request?.view.byteLength ?? Infinity));
-      if (piece.length < first.length) this.#come[0] = first.subarray(piece.length);
+      const chunk = first.slice(0, Math.min(this.#size, request?.view.byteLength ?? Infinity));
+      if (chunk.length < first.length) this.#come[0] = first.subarray(chunk.length);
       else this.#come.shift();
-      if (!request) return this.#source.enqueue(piece);
-      new Uint8Array(request.view.buffer, request.view.byteOffset).set(piece);
-      request.respond(piece.length);
+      if (!request) return this.#source.enqueue(chunk);
+      new Uint8Array(request.view.buffer, request.view.byteOffset).set(chunk);
+      request.respond(chunk.length);
     }
 
     // The cable is out. Until the page closes the port, or the browser does, it stays open.

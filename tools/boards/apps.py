@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.firmware.apps.app_files import FREE_IN_PIECE, PIECES_MAX, number_of
+from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, FREE_IN_APP_CHUNK, number_of
 from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.link import Link
 from raftnow.tools import build
@@ -14,7 +14,7 @@ from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.source import check_app_size, compiled
 
 PUSH_S = 120
-SOURCE_MAX = PIECES_MAX * FREE_IN_PIECE
+SOURCE_MAX = APP_CHUNKS_MAX * FREE_IN_APP_CHUNK
 # The modules of MicroPython on an ESP32.
 MODULES = """
     aioespnow apa106 array asyncio binascii bluetooth btree builtins cmath collections cryptolib
@@ -68,7 +68,7 @@ def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
     """Pack `modules`, {name: its .mpy file}, to a PackedApp. BoardError if there are too many."""
     head = " ".join("%s %d" % (module, len(data)) for module, data in modules.items())
     image = head.encode() + b"\n" + b"".join(modules.values())
-    if len(head) >= FREE_IN_PIECE:
+    if len(head) >= FREE_IN_APP_CHUNK:
         raise BoardError("%s: it has too many files: put several into one" % name)
     return PackedApp(name, image, number_of(hashlib.sha256(image).digest()))
 

@@ -24,7 +24,7 @@ loader.HexFormatter.__str__ = lambda self: ""
 
 _ATTEMPTS = 5  # to get into the bootloader
 _FAST_BAUD = 460800
-_PIECE = 0x10000
+_CHUNK = 0x10000
 _SECTOR = 4096
 _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
 # In the table's place while we write all else: such a flash starts nothing, and we may go on.
@@ -175,14 +175,14 @@ class Chip:
                 if partition.type == partitions.TYPE_DATA
             ]
             parts = [(TABLE_ADDRESS, _MARK), *blanks, *parts, image.table]
-        pieces = [
-            (address + at, data[at : at + _PIECE])
+        chunks = [
+            (address + at, data[at : at + _CHUNK])
             for address, data in parts
-            for at in range(0, len(data), _PIECE)
+            for at in range(0, len(data), _CHUNK)
         ]
-        for done, (address, data) in enumerate(pieces, 1):
+        for done, (address, data) in enumerate(chunks, 1):
             self._write(address, data)
-            progress(done, len(pieces))
+            progress(done, len(chunks))
 
     def _write(self, address, data):
         # Only the bootloader's header holds the size of the flash. We have checked what esptool

@@ -59,8 +59,8 @@ class Serial(SerialBase):
         while self.is_open and self._device.readable:
             self._reader = self._device.readable.getReader()
             with contextlib.suppress(JsException):
-                while not (piece := await self._reader.read()).done:
-                    self._unread += piece.value.to_bytes()
+                while not (chunk := await self._reader.read()).done:
+                    self._unread += chunk.value.to_bytes()
                     self._has_come.set()
             self._reader.releaseLock()
             self._reader = None

@@ -13,11 +13,11 @@ from struct import pack
 from typing import Any
 
 from raftnow.firmware.admin import ADMIN_RUN
-from raftnow.firmware.apps.app_files import FREE_IN_PIECE, number_of
+from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK, number_of
 from raftnow.host_ui.client.database import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
-from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, PIECE, STALE, Message
+from raftnow.raft.message import APP_CHUNK, COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, STALE, Message
 from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.checks import Checks
 from raftnow.tools.sim.client import SimulatedClient
@@ -271,12 +271,12 @@ class Actions:
         """As `raftnow app push`: send `image` (tools.boards.apps) to all nodes that have power,
         then tell the leader to run it everywhere. Tries for some seconds."""
         message = Message()
-        message.type, message.src = PIECE, FIRST_CLIENT_ID
+        message.type, message.src = APP_CHUNK, FIRST_CLIENT_ID
         message.digest, message.total = number_of(sha256(image).digest()), len(image)
         for node in self.alive():
-            for message.offset in range(0, len(image), FREE_IN_PIECE):
-                message.data = image[message.offset : message.offset + FREE_IN_PIECE]
-                node.apps.deployment().on_piece(message)
+            for message.offset in range(0, len(image), FREE_IN_APP_CHUNK):
+                message.data = image[message.offset : message.offset + FREE_IN_APP_CHUNK]
+                node.apps.deployment().on_app_chunk(message)
             self._wake(node)
         self._run_app((message.digest, self.now_us + _PATIENCE_US))
 

@@ -32,9 +32,9 @@ class MemoryStorage(JournalStorage):
         pass
 
     def read(self, n):
-        piece = bytes(self.image[self._at : self._at + n])
-        self._at += len(piece)
-        return piece
+        chunk = bytes(self.image[self._at : self._at + n])
+        self._at += len(chunk)
+        return chunk
 
     def append(self, record, sequence):
         if self.failing:

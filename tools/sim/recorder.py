@@ -24,7 +24,7 @@ class Recorder:
         now_ms = world.now_us // 1000
         self.live = Live(config.cluster, now_ms)
         for me, node in world.nodes.items():
-            log = ObservedLog.piece(0, 0, node.durable.terms)
+            log = ObservedLog.segment(0, 0, node.durable.terms)
             known = NodeState(me, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
             known.last_index = known.durable_index = log.last
             self.live.model.nodes[me] = known

@@ -43,7 +43,7 @@ class Rng:
         return least + (value - least) % (most - least + 1)
 
     def damaged(self, data):
-        """`data` (bytes) with one to four changes: a bit or a byte is changed, or a piece is
+        """`data` (bytes) with one to four changes: a bit or a byte is changed, or a chunk is
         missing, repeated or replaced."""
         data = bytearray(data)
         for _ in range(1 + self.below(4)):
