@@ -12,8 +12,8 @@ from raftnow.raft.message import const
 from raftnow.raft.wire import TAG_SIZE
 
 _BATCH_MS = const(10)  # a frame waits at most this long for others to fill the datagram
-_FRAMES_A_STEP = const(32)
-_DATAGRAMS_A_STEP = const(8)
+_FRAMES_PER_STEP = const(32)
+_DATAGRAMS_PER_STEP = const(8)
 # Clients may send a frame each _FRAME_EVERY_MS, and after a pause this many at once.
 _BURST = const(20)
 _FRAME_EVERY_MS = const(10)
@@ -70,7 +70,7 @@ class Collector:
 
     def _poll_radio(self, now_ms):
         radio = self._radio
-        for _ in range(_FRAMES_A_STEP):
+        for _ in range(_FRAMES_PER_STEP):
             length = radio.receive()
             if not length:
                 return
@@ -89,9 +89,9 @@ class Collector:
     def _flush(self):
         datagram = self._batch.take()
         for subscriber in self._subscribers:
-            self._tell(datagram, subscriber.address)
+            self._send_to(datagram, subscriber.address)
 
-    def _tell(self, datagram, address):
+    def _send_to(self, datagram, address):
         try:
             self._udp.sendto(datagram, address)
         except OSError:
@@ -99,7 +99,7 @@ class Collector:
 
     def _poll_udp(self, now_ms):
         self._forget(now_ms)
-        for _ in range(_DATAGRAMS_A_STEP):
+        for _ in range(_DATAGRAMS_PER_STEP):
             try:
                 datagram, address = self._udp.recvfrom(protocol.DATAGRAM_MAX)
             except OSError:
@@ -114,7 +114,7 @@ class Collector:
 
     def _prove(self, subscriber, now_ms):
         nonce = self._nonce_for(subscriber, now_ms)
-        self._tell(protocol.prove(subscriber.name, nonce), subscriber.address)
+        self._send_to(protocol.prove(subscriber.name, nonce), subscriber.address)
 
     def _nonce_for(self, subscriber, at_ms):
         """The nonce for that client at `at_ms`. It is computed, not saved: so strangers cannot
@@ -135,7 +135,7 @@ class Collector:
         if nonce not in known:
             self._prove(requester, now_ms)
         elif not self._authenticator.verify(datagram, end):
-            self._tell(protocol.rejected(protocol.WRONG_SECRET), address)
+            self._send_to(protocol.rejected(protocol.WRONG_SECRET), address)
         else:
             subscriber = self._find(name) or requester
             if number > subscriber.number:  # if not, it is a recording
@@ -160,19 +160,19 @@ class Collector:
         is_new = subscriber not in self._subscribers
         if not stays:
             if not is_new:
-                self._let_go(subscriber)
+                self._unsubscribe(subscriber)
             return
         if is_new:
             if len(self._subscribers) == protocol.SUBSCRIBERS_MAX:
-                self._tell(protocol.rejected(protocol.FULL), subscriber.address)
+                self._send_to(protocol.rejected(protocol.FULL), subscriber.address)
                 return
             self._subscribers.append(subscriber)
         subscriber.until_ms = now_ms + protocol.SUBSCRIPTION_MS
         told = subscriber.name, subscriber.number, now_ms & 0x3FFFFFFF, self._radio.channel
         nonce = self._nonce_for(subscriber, now_ms)
-        self._tell(protocol.welcome(self._authenticator, *told, nonce), subscriber.address)
+        self._send_to(protocol.welcome(self._authenticator, *told, nonce), subscriber.address)
 
-    def _let_go(self, subscriber):
+    def _unsubscribe(self, subscriber):
         """End a subscription. The new seed makes its datagrams useless as recordings."""
         self._subscribers.remove(subscriber)
         self._nonce_seed = self._random_bytes(_NONCE_SEED_SIZE)
@@ -180,7 +180,7 @@ class Collector:
     def _forget(self, now_ms):
         for subscriber in self._subscribers:
             if now_ms >= subscriber.until_ms:
-                self._let_go(subscriber)
+                self._unsubscribe(subscriber)
                 return
 
     def _send(self, frame, subscriber, now_ms):
@@ -198,11 +198,11 @@ class Collector:
         else:
             self._budget -= 1
             if len(self._subscribers) > 1:
-                self._pass_on(frame, subscriber)
+                self._forward(frame, subscriber)
             return
-        self._tell(protocol.rejected(reason), subscriber.address)
+        self._send_to(protocol.rejected(reason), subscriber.address)
 
-    def _pass_on(self, frame, sender):
+    def _forward(self, frame, sender):
         """Pass a frame of one client to the other clients: the radio does not hear itself."""
         if len(self._batch):
             self._flush()
@@ -211,4 +211,4 @@ class Collector:
         for subscriber in self._subscribers:
             # The sender gets an empty datagram: without it, it would see a gap in the sequence.
             own = datagram[: protocol.FRAMES_HEAD_SIZE] if subscriber is sender else datagram
-            self._tell(own, subscriber.address)
+            self._send_to(own, subscriber.address)

@@ -56,7 +56,7 @@ class Node:
             supervisor.restart("its cluster was recovered without this node")
         now_ms = supervisor.clock.now_ms()
         if driver.gateway is not None:
-            driver.gateway.turn(now_ms)
+            driver.gateway.poll(now_ms)
         self._watchdog.check(due_ms, now_ms)
         if self._led is not None:
             self._led.show(driver.raft, driver.joining, now_ms)

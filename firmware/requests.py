@@ -140,7 +140,7 @@ class Requests:
         elif part == admin.APP_STATUS:
             image = self._apps.status(now_ms)
         elif part == admin.GATEWAY_STATUS:
-            image = b"" if self._gateway is None else self._gateway.told()
+            image = b"" if self._gateway is None else self._gateway.status()
         elif part == admin.FIRMWARE:
             from raftnow.firmware.apps import patches
 

@@ -106,13 +106,13 @@ class Reads:
     def tick(self) -> None:
         """Do what is due at `raft.now_ms`. Also call this after entries were applied."""
         if self._reads:
-            self._go_on_with_all()
+            self._advance_all()
 
-    def _go_on_with_all(self) -> None:
+    def _advance_all(self) -> None:
         # Not in `tick`: a function with a comprehension always allocates memory.
-        self._reads = [read for read in self._reads if not self._go_on(read)]
+        self._reads = [read for read in self._reads if not self._advance(read)]
 
-    def _go_on(self, read: _Read) -> bool:
+    def _advance(self, read: _Read) -> bool:
         """Do the next step of `read`; True if it has ended."""
         raft = self.raft
         if read.index is not None and read.term < raft.term and read.index > raft.applied_index:

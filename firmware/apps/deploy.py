@@ -65,7 +65,7 @@ class Deployment:
         """Do what is due; return when there is more to do. `missing`: number of the app that
         the cluster runs and this node lacks, 0 if none."""
         if self._check is not None:
-            self._go_on_checking()
+            self._continue_check()
             return now_ms + _CHECK_PAUSE_MS
         if not missing:
             return now_ms + _RARELY_MS
@@ -73,7 +73,7 @@ class Deployment:
             self._ask(missing, now_ms)
         return max(now_ms + _PAUSE_MS, self._due_ms)
 
-    def _go_on_checking(self):
+    def _continue_check(self):
         assert self._check is not None
         for _ in range(_CHECK_CHUNKS):
             found = next(self._check)

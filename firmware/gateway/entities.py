@@ -25,12 +25,12 @@ from raftnow.raft.results import RESULT_TEXTS
 _GONE_S = const(10)  # if no node serves by then, the broker says "offline", and forgets changes
 _LATE_MS = const(10_000)  # a change that is not made by then is dropped: later, it would surprise
 _AGAIN_MS = const(100)
-_LOOK_MS = const(1000)
+_POLL_MS = const(1000)
 _SILENT = const(3)  # a node that was not heard in this many looks is shown as away
 _SAID_MAX = const(40)  # letters of a wanted value in "result"
 # One more than a broker may leave unacknowledged, so that the answer to a ping can be read.
 _QUEUE_MAX = WANTED_MAX + 1
-_MESSAGES_A_TURN = const(4)  # then the cluster's frames get their turn
+_MESSAGES_PER_POLL = const(4)  # then the cluster's frames get their turn
 _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
 _STALE_MAX = const(64)  # retained topics that wait to be corrected; a resync finds the others
 _RESYNC_MS = const(30_000)  # at least from one resync to the next
@@ -57,14 +57,14 @@ class BrokerConnection:
         self._base = "raftnow/%s/" % level(self._cluster_name)
         self._id = "raftnow_" + identifier(self._cluster_name)
         self.is_online = False  # the broker has accepted the connection
-        self._told = {}  # {key: value}: what we have published, so no more than the database
+        self._published = {}  # {key: value}: what we have published, so no more than the database
         self._index = None  # the broker has the whole database as of this entry
         self._position = 0  # where the search for changed keys continues
         self._stale = []  # [(key, component), or (node id, None)]: retained, and not true
         self._needs_resync = False
         self._resync_ms = 0  # no resync before this time
         self._health = {}  # {node, 0: the leader: [frames heard, silent looks, text sent]}
-        self._look_ms = 0
+        self._poll_ms = 0
         self._wanted = []  # changes that came: [(key, text or None if too long, number, time)]
         self._is_proposed = False  # the first of them
         self._ask_ms = 0  # when to propose it again
@@ -72,13 +72,13 @@ class BrokerConnection:
         user = settings.user, settings.password
         self._client = MqttClient(stream, self._id, user, will, _GONE_S, replica.now_ms())
 
-    def turn(self, now_ms):
+    def poll(self, now_ms):
         """Take a few messages of the broker, and send it one that it lacks. Raises
         firmware.gateway.mqtt.BrokerRejected, OSError."""
         client = self._client
-        for _ in range(_MESSAGES_A_TURN):
+        for _ in range(_MESSAGES_PER_POLL):
             # After a break, Mosquitto 2.0 sends more messages than we have asked for.
-            message = client.turn(now_ms, len(self._wanted) < _QUEUE_MAX)
+            message = client.poll(now_ms, len(self._wanted) < _QUEUE_MAX)
             if message is None:
                 break
             self._on_message(now_ms, *message)
@@ -96,10 +96,10 @@ class BrokerConnection:
             self._describe("sensor", "leader", "leader", "leader", options)
             options = {"icon": "mdi:message-reply-text", "entity_category": "diagnostic"}
             self._describe("sensor", "result", "result", "last change", options)
-        elif now_ms >= self._look_ms:
-            self._look_ms = now_ms + _LOOK_MS
-            self._tell_health()
-        elif not self._tell_key():
+        elif now_ms >= self._poll_ms:
+            self._poll_ms = now_ms + _POLL_MS
+            self._publish_health()
+        elif not self._publish_next_key():
             self._reconcile(now_ms)
 
     # What the broker gets.
@@ -111,13 +111,13 @@ class BrokerConnection:
             return 0
         return value
 
-    def _tell_key(self):
+    def _publish_next_key(self):
         """Send the next key that has changed; False at the end of a pass over all of them. The
         search continues where it stopped, so that a busy key does not starve the others."""
         applied_index = self._replica.raft.applied_index
         if self._index == applied_index:
             return False
-        told = self._told
+        told = self._published
         position = 0
         for keys in (self._replica.machine.values, self._entities, told):
             for key in keys:
@@ -131,7 +131,7 @@ class BrokerConnection:
                         del told[key]
                     else:
                         told[key] = value
-                    self._tell_change(key, before, value)
+                    self._publish_change(key, before, value)
                     self._position = position
                     return True
         if not self._position:  # positions shift, so only a pass without a change is complete
@@ -148,21 +148,21 @@ class BrokerConnection:
                 if key not in self._members():
                     self._forget_node(key)
                 return
-            value = self._told.get(key)
+            value = self._published.get(key)
             self._publish_value(key, value)
             if component != self._component(key, value):
                 self._forget(component, "database_" + identifier(key))
         elif self._needs_resync and now_ms >= self._resync_ms:
             self._needs_resync = False
             self._resync_ms = now_ms + _RESYNC_MS
-            self._told, self._health, self._index = {}, {}, None
+            self._published, self._health, self._index = {}, {}, None
             self._client.subscribe({self._base + "+/+": STATE_OPTIONS})
 
     def _publish_value(self, key: int | str, value: int | str | None) -> None:
         topic = "%sdatabase/%s" % (self._base, level(key))
         self._client.publish(topic, "" if value is None else str(value))
 
-    def _tell_change(self, key, before, value):
+    def _publish_change(self, key, before, value):
         """Send `value` of `key`, where the broker has `before`. None: the key is missing."""
         state = "database/" + level(key)
         self._publish_value(key, value)
@@ -193,12 +193,12 @@ class BrokerConnection:
             return "switch"
         return "text" if isinstance(value, str) else "number"
 
-    def _tell_health(self):
+    def _publish_health(self):
         """Send who leads, and which nodes were heard recently."""
         raft = self._replica.raft
         self._neighbours.listen()
         nodes = self._members()
-        self._tell_state(0, "leader", str(raft.leader or "none"))
+        self._publish_state(0, "leader", str(raft.leader or "none"))
         for node in nodes:
             if not self._client.has_space():
                 return  # the others have their turn at the next look
@@ -211,7 +211,7 @@ class BrokerConnection:
             if health["reachable"]:
                 health["role"] = "leader" if node == raft.leader else "follower"
             state = "node/%d" % node
-            self._tell_state(node, state, json.dumps(health))
+            self._publish_state(node, state, json.dumps(health))
             if is_new:
                 options = {
                     "value_template": "{{ 'ON' if value_json.reachable else 'OFF' }}",
@@ -235,7 +235,7 @@ class BrokerConnection:
         self._client.publish("%snode/%d" % (self._base, node), "")
         self._forget("binary_sensor", "node_%d" % node)
 
-    def _tell_state(self, key, topic, text):
+    def _publish_state(self, key, topic, text):
         one = self._health.setdefault(key, [0, 0, None])
         if one[2] != text:
             one[2] = text
@@ -307,7 +307,7 @@ class BrokerConnection:
         if part != "database" or value is not None and text == str(value):
             return None
         component = self._component(key, before)
-        is_replaced_anyway = key not in self._told and component == self._component(key, value)
+        is_replaced_anyway = key not in self._published and component == self._component(key, value)
         return None if is_replaced_anyway else (key, component)
 
     def _change(self, now_ms):

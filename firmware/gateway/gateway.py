@@ -39,8 +39,8 @@ NEEDED = const(7)  # it broke off its search for the router, as the majority nee
 
 _STATUS = "<BBI"
 _APPOINTMENTS = const(1 << 22)  # then the numbers repeat: an appointment has 30 bits
-_LOOK_MS = const(100)
-_TELL_MS = const(1000)
+_POLL_MS = const(100)
+_REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
 _SILENT_MS = const(1000)  # the node was not heard for this time: name another one
 _MUTE_MS = const(4000)  # it is heard, and has not reported for this time: name another one
@@ -148,40 +148,40 @@ class Gateway:
         self._task = None  # the generator `_run`
         self._again_ms = 0  # when it tries again
         self._since_ms = None  # when it began to serve
-        self._word = None  # its report to the leader: kind, and the other number << 8
-        self._tell_ms = 0  # when that is sent again
+        self._own_report = None  # its report to the leader: kind, and the other number << 8
+        self._report_due_ms = 0  # when that is sent again
         self._led_ms = 0  # when there was last a leader
         # While this node leads.
-        self._named = None  # id of the node that is named; None: we do not lead
-        self._named_ms = 0
-        self._there_ms = 0  # when that node was last heard
-        self._told_ms = 0  # when it last reported
-        self._said = None  # its last report
+        self._appointee = None  # id of the node that is named; None: we do not lead
+        self._appointed_ms = 0
+        self._last_contact_ms = 0  # when that node was last heard
+        self._reported_ms = 0  # when it last reported
+        self._last_report = None  # its last report
         self._last = TRIES  # the last report of any node
         self._tries = 0  # how many nodes were named in vain
 
-    def turn(self, now_ms):
+    def poll(self, now_ms):
         """Do what is due. Call this often; it never waits."""
         raft = self._replica.raft
         if self._task is not None:
-            self._go_on(self._task, now_ms)
+            self._advance(self._task, now_ms)
         if now_ms < self._due_ms:
             return
-        self._due_ms = now_ms + _LOOK_MS
+        self._due_ms = now_ms + _POLL_MS
         if raft.leader != codes.NOBODY:
             self._led_ms = now_ms
         if raft.role != codes.LEADER:
-            self._named = None
+            self._appointee = None
         elif raft.is_current():
             self._appoint(raft, now_ms)
         if self._task is None:
-            if not self.is_named():
-                self._word = None
+            if not self.is_appointed():
+                self._own_report = None
                 self._again_ms = 0
             elif now_ms >= self._again_ms:
                 self._task = self._run()
-        if self._word is not None and now_ms >= self._tell_ms:
-            self._tell(raft, now_ms)
+        if self._own_report is not None and now_ms >= self._report_due_ms:
+            self._send_report(raft, now_ms)
 
     def _appointment(self) -> int:
         """The latest appointment that this node has applied; 0: there was none."""
@@ -192,22 +192,22 @@ class Gateway:
     def _appoint(self, raft, now_ms):
         """Leader: name a node if none serves."""
         server = self._appointment() & 0xFF
-        if self._named is None:  # we have just become the leader: believe that it serves
-            self._named, self._said = server, ACTIVE
-            self._there_ms = self._told_ms = now_ms
-            self._named_ms = now_ms - _JOIN_MS
+        if self._appointee is None:  # we have just become the leader: believe that it serves
+            self._appointee, self._last_report = server, ACTIVE
+            self._last_contact_ms = self._reported_ms = now_ms
+            self._appointed_ms = now_ms - _JOIN_MS
             self._tries = 0
             self._last = TRIES
         members = raft.configuration.voters + raft.configuration.learners
         able = sorted([peer & 0xFF for peer in members if raft.is_recently_active(peer)])
         if server in able or server == raft.id:
-            self._there_ms = now_ms
-        if server and self._does_well(now_ms):
+            self._last_contact_ms = now_ms
+        if server and self._is_appointee_healthy(now_ms):
             return
         if not able and raft.configuration.majority == 1:
             able = [raft.id]  # there are no others who would miss their leader
         pause_ms = ((1 << min(self._tries, _PAUSES)) - 1) * 1000
-        if not able or now_ms - self._named_ms < pause_ms:
+        if not able or now_ms - self._appointed_ms < pause_ms:
             return
         chosen = ([peer for peer in able if peer > server] + able)[0]
         if chosen != server:
@@ -217,80 +217,80 @@ class Gateway:
                 self._replica.for_update().share(shared)
             except Busy:
                 return
-        self._named, self._named_ms, self._said = chosen, now_ms, None
+        self._appointee, self._appointed_ms, self._last_report = chosen, now_ms, None
         self._tries += 1
         if self._last & 0xFF == ACTIVE:
             self._last = TRIES
 
-    def _does_well(self, now_ms):
+    def _is_appointee_healthy(self, now_ms):
         """True if the named node serves, or if another one would not do better."""
-        if self._said is None:
-            return now_ms - self._named_ms < _JOIN_MS
-        if now_ms - self._there_ms >= _SILENT_MS or now_ms - self._told_ms >= _MUTE_MS:
+        if self._last_report is None:
+            return now_ms - self._appointed_ms < _JOIN_MS
+        if now_ms - self._last_contact_ms >= _SILENT_MS or now_ms - self._reported_ms >= _MUTE_MS:
             return False
-        if self._said & 0xFF in (NO_BROKER, REJECTED):
-            return now_ms - self._named_ms < _BROKER_MS
-        return self._said & 0xFF == ACTIVE
+        if self._last_report & 0xFF in (NO_BROKER, REJECTED):
+            return now_ms - self._appointed_ms < _BROKER_MS
+        return self._last_report & 0xFF == ACTIVE
 
-    def on_report(self, peer, word):
-        """Leader: node `peer` (id) reports `word`."""
-        if peer == self._named:
-            self._said = self._last = word
-            self._told_ms = self._replica.now_ms()
-            if word & 0xFF == ACTIVE:
+    def on_report(self, peer, report):
+        """Leader: node `peer` (id) reports `report`."""
+        if peer == self._appointee:
+            self._last_report = self._last = report
+            self._reported_ms = self._replica.now_ms()
+            if report & 0xFF == ACTIVE:
                 self._tries = 0
 
-    def told(self):
+    def status(self):
         """The leader's answer to a POLL for GATEWAY_STATUS: see `read_status`."""
-        if self._named is None:
+        if self._appointee is None:
             return b""
-        return pack(_STATUS, self._named, self._channels.home, self._last)
+        return pack(_STATUS, self._appointee, self._channels.home, self._last)
 
     # The node that is named.
 
-    def is_named(self):
+    def is_appointed(self):
         """True if this node is to serve, as far as it knows."""
         raft = self._replica.raft
         is_led = self._replica.now_ms() - self._led_ms < _CUT_OFF_MS
         return is_led and self._appointment() & 0xFF == raft.id
 
-    def _tell(self, raft, now_ms):
-        word = self._word
-        if word == ACTIVE:
+    def _send_report(self, raft, now_ms):
+        report = self._own_report
+        if report == ACTIVE:
             active_s = (self._replica.now_ms() - self._since_ms) // 1000
-            word = ACTIVE | min(active_s, _ACTIVE_MAX_S) << 8
-        self._tell_ms = now_ms + _TELL_MS
+            report = ACTIVE | min(active_s, _ACTIVE_MAX_S) << 8
+        self._report_due_ms = now_ms + _REPORT_MS
         if raft.role == codes.LEADER:
-            self.on_report(raft.id, word)
+            self.on_report(raft.id, report)
         elif raft.leader != codes.NOBODY:
             message = self._replica.for_update().outbox.add(
                 codes.ADMIN_REQUEST, raft.leader, raft.term
             )
             message.request = 0
             message.operation = admin.ADMIN_GATEWAY_REPORT
-            message.member = word
+            message.member = report
 
-    def _say(self, kind, number=0):
-        word = kind | number << 8
-        if word != self._word:
-            self._word = word
-            self._tell_ms = 0
+    def _set_report(self, kind, number=0):
+        report = kind | number << 8
+        if report != self._own_report:
+            self._own_report = report
+            self._report_due_ms = 0
             what = "active" if kind == ACTIVE else "not active: error %d, %d" % (kind, number)
             print("raftnow: the MQTT gateway is", what)
 
-    def _go_on(self, task, now_ms):
+    def _advance(self, task, now_ms):
         """Do the next part of the task."""
         try:
             next(task)
             return
         except StopIteration:
-            self._word = None
+            self._own_report = None
         except GatewayError as failure:
-            self._say(*failure.args)
+            self._set_report(*failure.args)
             self._again_ms = now_ms + _AGAIN_MS
         except Exception as error:  # the broker may send anything, and must not stop the node
             print("raftnow: MQTT gateway:", repr(error))
-            self._say(FAILED)
+            self._set_report(FAILED)
             self._again_ms = now_ms + _AGAIN_MS
         self._task = None
 
@@ -299,11 +299,11 @@ class Gateway:
         below."""
         # A node that was off may believe that it is still named.
         yield from self._catch_up()
-        if not self.is_named():
+        if not self.is_appointed():
             return
         try:
             yield from self._join()
-            while self.is_named():
+            while self.is_appointed():
                 yield from self._catch_up()
                 yield from self._run_connection()
         finally:
@@ -313,7 +313,7 @@ class Gateway:
     def _catch_up(self):
         """Apply all that was committed before now."""
         answers = []
-        while answers != [codes.COMMITTED] and self.is_named():
+        while answers != [codes.COMMITTED] and self.is_appointed():
             answers.clear()
             self._replica.read(answers.append)
             yield  # even if the answer is there: it may be BUSY
@@ -349,7 +349,7 @@ class Gateway:
         is_needed = yield from self._majority_needs_us()
         # If the majority needs us, this read needs our ack: the leader's quorum timer starts anew.
         yield from self._catch_up()
-        if not self.is_named() or raft.role == codes.LEADER and raft.configuration.majority > 1:
+        if not self.is_appointed() or raft.role == codes.LEADER and raft.configuration.majority > 1:
             raise GatewayError(TRIES)
         began_ms = replica.now_ms()
         # After that, one heartbeat has to reach us, and our ack the leader.
@@ -395,34 +395,36 @@ class Gateway:
             )
             # So `connection` never sees the result FENCED: the broker keeps that change for the
             # next one.
-            while self._appointment() == appointment and self.is_named() and self._router.is_in():
-                connection.turn(replica.now_ms())
-                if connection.is_online and self._word != ACTIVE:
+            while (
+                self._appointment() == appointment and self.is_appointed() and self._router.is_in()
+            ):
+                connection.poll(replica.now_ms())
+                if connection.is_online and self._own_report != ACTIVE:
                     self._since_ms = replica.now_ms()
-                    self._say(ACTIVE)
+                    self._set_report(ACTIVE)
                 yield
         except BrokerRejected as error:
-            self._say(REJECTED, error.args[0])
+            self._set_report(REJECTED, error.args[0])
         except OSError:
-            self._say(NO_BROKER)
+            self._set_report(NO_BROKER)
         finally:
             if stream is not None:
                 stream.close()
         if not self._router.is_in():
             raise GatewayError(NO_ROUTER, self._router.why_not())
-        if self.is_named():
+        if self.is_appointed():
             # Another node may be connected already: wait until we hear that it was named.
-            yield from self._wait(lambda: not self.is_named(), _TELL_MS)
+            yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)
 
 
 def read_status(data):
     """(named node, channel of the cluster, kind of its report, the report's other number) from
-    what `Gateway.told` returns; None if no node is named. Raises ValueError if `data` is
+    what `Gateway.status` returns; None if no node is named. Raises ValueError if `data` is
     damaged."""
     if not data:
         return None
     try:
-        server, channel, word = unpack(_STATUS, data)
+        server, channel, report = unpack(_STATUS, data)
     except Exception:
         raise ValueError("not about the MQTT broker: %d bytes" % len(data))
-    return server, channel, word & 0xFF, word >> 8
+    return server, channel, report & 0xFF, report >> 8

@@ -139,7 +139,7 @@ class MqttClient:
         """True if the broker has processed every packet so far."""
         return not self._unanswered and not self._needs_ping
 
-    def turn(self, now_ms, hears=True):
+    def poll(self, now_ms, hears=True):
         """Send packets that wait, and return the next message, (topic, data, number), or None. A
         number other than 0 has to be acknowledged. `hears`: False to take no message now. Raises
         BrokerRejected, OSError."""

@@ -123,7 +123,7 @@ class Probe:
         """Say HELLO to that generation, as a node that has no identity."""
         codec, hello = self._codec, self._message
         if codec.clock(now_ms) >= EPOCH_MS:
-            codec.renew(now_ms)
+            codec.begin_epoch(now_ms)
         hello.type = codes.HELLO
         hello.dst = codes.EVERYONE
         hello.term = 0

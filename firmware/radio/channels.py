@@ -32,8 +32,8 @@ _LOST_MS = const(2000)  # without a leader
 _VISIT_MS = const(40)  # enough for an answer of a busy node
 _VISIT_LONG_MS = const(100)  # enough for a node that lets others answer first
 _VISITS = const(3)  # in a row
-_LOOK_MS = const(10_000)  # between two visits of a node that follows a leader
-_LOOK_OFTEN_MS = const(500)  # the same while a collector is missing
+_SCAN_MS = const(10_000)  # between two visits of a node that follows a leader
+_SCAN_OFTEN_MS = const(500)  # the same while a collector is missing
 _MISSED_MS = const(3000)  # a collector announces itself every second
 _FORGOTTEN_MS = const(600_000)  # then stop looking for a missing collector
 _REPORT_EVERY_MS = const(200)
@@ -67,7 +67,7 @@ class Channels:
         self._next = 0  # the channel to go to at `_move_ms`, 0: none
         self._move_ms = 0
         self._moved_ms = now_ms - _PAUSE_MS
-        self._led_ms = now_ms  # when there was last a leader
+        self._leader_seen_ms = now_ms  # when there was last a leader
         self._visits = 0  # visits left, this one included; 0: we are at home
         self._scan_position = 3 * raft.id  # each node begins with another channel
         self._extended = 0  # `_scan_position` of the last visit that was extended
@@ -75,7 +75,7 @@ class Channels:
         self._collector_ms = None  # when a collector was last heard on our channel
         self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, None: none
         self._answer_ms = 0
-        self._called_to = 0  # the channel that the leader is to hear of, 0: none
+        self._requested_channel = 0  # the channel that the leader is to hear of, 0: none
         self._report_until_ms = 0
         self._report_ms = 0
 
@@ -83,16 +83,16 @@ class Channels:
         """Do what is due; return when there is more to do."""
         raft = self._raft
         if raft.leader != codes.NOBODY:
-            self._led_ms = now_ms
+            self._leader_seen_ms = now_ms
             self._learn(raft, now_ms)
-        elif now_ms < self._led_ms + _LOST_MS < self._due_ms:
-            self._due_ms = self._led_ms + _LOST_MS
+        elif now_ms < self._leader_seen_ms + _LOST_MS < self._due_ms:
+            self._due_ms = self._leader_seen_ms + _LOST_MS
         if self._next and now_ms >= self._move_ms:
             self._change_home(self._next, now_ms)
         if self._asked is not None and now_ms >= self._answer_ms:
-            self._say(codes.ANNOUNCE, self._asked)
+            self._send(codes.ANNOUNCE, self._asked)
             self._asked = None
-        if self._called_to and now_ms >= self._report_ms:
+        if self._requested_channel and now_ms >= self._report_ms:
             self._report(raft, now_ms)
         if now_ms >= self._due_ms:
             self._next_visit(raft, now_ms)
@@ -101,7 +101,7 @@ class Channels:
             due_ms = min(due_ms, self._move_ms)
         if self._asked is not None:
             due_ms = min(due_ms, self._answer_ms)
-        return min(due_ms, self._report_ms) if self._called_to else due_ms
+        return min(due_ms, self._report_ms) if self._requested_channel else due_ms
 
     def _learn(self, raft, now_ms):
         """Read the shared channel. A node that still catches up must not: it would learn where the
@@ -118,8 +118,8 @@ class Channels:
 
     def _change_home(self, channel, now_ms):
         self.home = channel
-        self._next = self._called_to = self._visits = 0
-        self._moved_ms = self._led_ms = now_ms
+        self._next = self._requested_channel = self._visits = 0
+        self._moved_ms = self._leader_seen_ms = now_ms
         self._due_ms = now_ms + _LOST_MS
         self._radio.tune(channel)
         self._keep(channel)
@@ -138,10 +138,10 @@ class Channels:
                     wait_ms = self._pause(now_ms)
                 self._due_ms = now_ms + wait_ms
                 return
-        elif now_ms - self._led_ms >= _LOST_MS:
+        elif now_ms - self._leader_seen_ms >= _LOST_MS:
             self._visits = _VISITS
         elif raft.role != codes.FOLLOWER or raft.leader == codes.NOBODY:
-            self._due_ms = self._led_ms + _LOST_MS
+            self._due_ms = self._leader_seen_ms + _LOST_MS
             return
         elif self._collector_ms is not None and now_ms - self._collector_ms < _MISSED_MS:
             self._due_ms = self._collector_ms + _MISSED_MS
@@ -187,13 +187,13 @@ class Channels:
         """Milliseconds until a node that follows a leader looks again."""
         since_ms = _FORGOTTEN_MS if self._collector_ms is None else now_ms - self._collector_ms
         often = _MISSED_MS <= since_ms < _FORGOTTEN_MS
-        pause_ms = _LOOK_OFTEN_MS if often else _LOOK_MS
+        pause_ms = _SCAN_OFTEN_MS if often else _SCAN_MS
         return pause_ms + self._raft.random_below(pause_ms // 4)
 
     def _discover(self, now_ms):
-        self._peers.fill(self._say(codes.DISCOVER, b""), now_ms)
+        self._peers.fill(self._send(codes.DISCOVER, b""), now_ms)
 
-    def _say(self, kind, data):
+    def _send(self, kind, data):
         raft = self._raft
         message = raft.outbox.add(kind, codes.EVERYONE, raft.term)
         message.channel = self._next or self.home
@@ -224,7 +224,7 @@ class Channels:
         """Other nodes of the cluster answer us on this channel. A node without an identity has no
         leader, but need not look elsewhere, where it would miss their answers."""
         if not self._visits:
-            self._led_ms = now_ms
+            self._leader_seen_ms = now_ms
 
     def stay(self, now_ms):
         """Extend this visit, once: a later generation of the cluster may be here, and was asked
@@ -264,26 +264,26 @@ class Channels:
     def call(self, channel, now_ms):
         """Have the leader move the cluster to `channel`, where a collector or the home's router
         is."""
-        self._called_to = channel
+        self._requested_channel = channel
         self._report_until_ms = now_ms + _REPORT_MS
         self._report_ms = now_ms
 
     def _report(self, raft, now_ms):
         """Tell the leader, again and again until the cluster moves or time is up."""
         self._report_ms = now_ms + _REPORT_EVERY_MS
-        if now_ms >= self._report_until_ms or self._called_to in (self.home, self._next):
-            self._called_to = 0
+        if now_ms >= self._report_until_ms or self._requested_channel in (self.home, self._next):
+            self._requested_channel = 0
         elif raft.leader != codes.NOBODY and not self._visits:
             if raft.role == codes.LEADER:
                 try:
-                    self.move(self._called_to)
+                    self.move(self._requested_channel)
                 except (Busy, ValueError):
                     pass
                 return
             message = raft.outbox.add(codes.ADMIN_REQUEST, raft.leader, raft.term)
             message.request = 0
             message.operation = admin.ADMIN_MOVE
-            message.member = self._called_to
+            message.member = self._requested_channel
 
     def move(self, channel):
         """Leader: move the cluster to `channel`, as a node asks for it. Raises as `propose_move`,

@@ -118,7 +118,7 @@ class EspNowRadio:
 
     def _start(self):
         self.espnow.active(False)
-        self._whole = 0
+        self._complete = 0
         self._is_odd = False
         self._lost = self.espnow.stats()[3] - self.received
         self.espnow.config(rxbuf=self._rxbuf_bytes)
@@ -156,32 +156,32 @@ class EspNowRadio:
     def receive(self):
         """Length of the next frame, 0 if there is none. Never blocks, never raises."""
         try:
-            if not self._whole and not self._look():
+            if not self._complete and not self._count_complete():
                 return 0
             length = self.espnow.recvinto(self._slot, 0)
         except (ValueError, OSError):
             length = 0
         if length:
             self.received += 1
-            self._whole -= 1
+            self._complete -= 1
             if len(self._senders) > _SENDERS_MAX:
                 self._forget_senders()
         else:
             self._restart()
         return length
 
-    def _look(self):
+    def _count_complete(self):
         """The number of complete frames in the receive buffer."""
         if not self.espnow.any():  # takes no memory, unlike stats()
             return 0
-        self._whole = (self.espnow.stats()[3] - self.received - self._lost) & _COUNT
-        if self._whole:
+        self._complete = (self.espnow.stats()[3] - self.received - self._lost) & _COUNT
+        if self._complete:
             self._is_odd = False
         elif self._is_odd:
             raise ValueError  # still incomplete: this is the rest of a frame that was too long
         else:
             self._is_odd = True
-        return self._whole
+        return self._complete
 
     def _forget_senders(self):
         """Empty the locked table of senders. In a MicroPython dict, the second word holds the

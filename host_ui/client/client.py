@@ -292,7 +292,7 @@ class Client:
     def _send(self, message, now_ms):
         """Send a frame through the collector; return its length."""
         if self.codec.clock(now_ms) >= EPOCH_MS:
-            self.codec.renew(now_ms)
+            self.codec.begin_epoch(now_ms)
         self.codec.now_ms = now_ms
         length = self.codec.encode(message, self._buf)
         frame = bytes(self._buf[:length])

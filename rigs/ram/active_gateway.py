@@ -59,6 +59,6 @@ from raftnow.firmware.gateway.entities import BrokerConnection  # noqa: E402
 connection = BrokerConnection(replica, neighbours, settings, StubBroker(), gateway.Writer(replica))
 for _ in range(_TURNS):
     now_ms += 10
-    connection.turn(now_ms)
+    connection.poll(now_ms)
 assert connection.is_online
 print(json.dumps({"gateway_bytes": each, "active_gateway_bytes": used() - before}))

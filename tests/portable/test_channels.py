@@ -124,7 +124,7 @@ def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
         node.raft.leader = 2
         assert node.requested_channels() == {channel}
         node.raft.leader = NOBODY
-        node.codec.renew(node.now)
+        node.codec.begin_epoch(node.now)
 
 
 def test_a_node_that_waits_for_the_leader_visits_no_channel():

@@ -30,8 +30,8 @@ class House(Testbed):
     def start(self, number):
         self.boot(number)
         gateway = self[number].driver.gateway
-        turn = gateway.turn
-        gateway.turn = lambda now_ms: (now_ms + 1) % self.turn_ms or turn(now_ms)
+        turn = gateway.poll
+        gateway.poll = lambda now_ms: (now_ms + 1) % self.turn_ms or turn(now_ms)
 
     def reaches(self, number, to):
         channel = self.routers[number].listens()
@@ -55,7 +55,7 @@ class House(Testbed):
         return self.leader().raft.sessions.shared[metadata.GATEWAY] & 0xFF
 
     def status(self):
-        return read_status(self.leader().driver.gateway.told())
+        return read_status(self.leader().driver.gateway.status())
 
     def is_online(self):
         """The broker lets somebody in, and the leader knows."""
@@ -157,7 +157,7 @@ def test_a_node_that_is_cut_off_stops_and_does_not_come_back():
 def test_a_node_whose_serving_part_stands_still_is_replaced():
     house = House()
     first = house.named()
-    house[first].driver.gateway.turn = lambda now_ms: None
+    house[first].driver.gateway.poll = lambda now_ms: None
     assert house.until(lambda: house.named() != first and house.is_online()) < 7000
 
 
@@ -277,7 +277,7 @@ def test_messages_wait_where_they_take_no_heap():
     client = MqttClient(stream, "me", ("", ""), ("will", ""), 10, 0)
     heard = 0
     while heard < 90:
-        heard += client.turn(0) is not None
+        heard += client.poll(0) is not None
         assert stream.taken < heard * len(stream.MESSAGE) + 600
 
 

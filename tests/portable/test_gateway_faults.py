@@ -216,13 +216,13 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> House:
     house = House()
     term, gateway = house.leader().raft.term, house.named()
     connections = []
-    turn = BrokerConnection.turn
+    turn = BrokerConnection.poll
 
     def watched_turn(current, now_ms):
         connections[:] = [current]
         turn(current, now_ms)
 
-    BrokerConnection.turn = watched_turn
+    BrokerConnection.poll = watched_turn
     try:
         for n in range(ms // 20):
             if house.broker.connection is not None:
@@ -231,7 +231,7 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> House:
             if connections and n % 10 == 0:
                 assert weight(connections[0]) < bytes_max
     finally:
-        BrokerConnection.turn = turn
+        BrokerConnection.poll = turn
     house.want(2, "7")
     house.until(lambda: house.told("database/2") == "7", 60_000)
     assert (house.leader().raft.term, house.named()) == (term, gateway)

@@ -187,7 +187,7 @@ class Testbed:
             for node in self.on():
                 node.driver.step()
                 if node.driver.gateway is not None:
-                    node.driver.gateway.turn(self.now_ms - 1)  # as its loop has read it
+                    node.driver.gateway.poll(self.now_ms - 1)  # as its loop has read it
 
     def boot(self, *numbers):
         for number in numbers:

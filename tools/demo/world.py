@@ -50,7 +50,7 @@ class LiveNode(SimulatedNode):
     def run_app(self, driver):
         """Run the app for a moment, and the connection to the MQTT broker."""
         if driver.gateway is not None:
-            driver.gateway.turn(driver.replica.now_ms())
+            driver.gateway.poll(driver.replica.now_ms())
         if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
             self.crashes.forget()
         self.apps.step(self.world.own_app)

@@ -55,7 +55,7 @@ class Timing:
     def slow_down(self, node, driver):
         """From now on, the work of `driver` takes time on `node`."""
         codec = driver.codec
-        decode, encode, skips, handle = codec.decode, codec.encode, driver.skips, driver._handle
+        decode, encode, skips, handle = codec.decode, codec.encode, driver.can_skip, driver._handle
 
         def slow_decode(frame, length, message):
             reason = decode(frame, length, message)
@@ -71,7 +71,7 @@ class Timing:
             commit_index = driver.raft.commit_index
             handle(message)
             # An ack for another node that commits nothing new takes hardly any time.
-            if codec.concerns(node.frame) or driver.raft.commit_index > commit_index:
+            if codec.is_relevant(node.frame) or driver.raft.commit_index > commit_index:
                 _take(node, "handle")
 
         def slow_encode(message, buf):
@@ -91,7 +91,7 @@ class Timing:
             return skipped
 
         codec.decode, codec.encode = slow_decode, slow_encode
-        driver.skips, driver._handle = slow_skips, slow_handle
+        driver.can_skip, driver._handle = slow_skips, slow_handle
         sessions, machine, journal = driver.raft.sessions, driver.machine, driver.journal
         journal.hard_state = _slow(node, "promise", journal.hard_state)
         sessions.apply = _slow(node, "core", sessions.apply)
