@@ -11,7 +11,7 @@ from machine import PWM, Pin
 from raftnow.raft.message import STALE
 
 BUTTON, BUZZER = 0, 4
-RINGS = 0  # key in the database
+RINGS = 0  # key in the store
 TONES_HZ = (660, 523)
 TONE_S = 0.4
 

@@ -1,7 +1,7 @@
 """A house of rooms: each board heats its room to the same temperature, and shows how warm it is.
 
 Set the key "goal" to start, for example to 21. A board that was off continues with the
-temperature of its room in the database.
+temperature of its room in the store.
 """
 
 import asyncio

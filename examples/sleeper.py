@@ -11,7 +11,7 @@ import machine
 
 from raftnow.firmware.cluster import NoLeader
 
-SET_POINT = 0  # key in the database
+SET_POINT = 0  # key in the store
 PERIOD_MS = 60_000
 
 

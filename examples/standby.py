@@ -7,7 +7,7 @@ too old.
 import asyncio
 import time
 
-VALUE, COUNT = 0, 1  # keys in the database
+VALUE, COUNT = 0, 1  # keys in the store
 PERIOD_S = 1
 OLD_MS = 5000
 

@@ -13,7 +13,7 @@ from onewire import OneWire
 from raftnow.raft.message import STALE
 
 HEATER, SENSOR, KNOB = 2, 4, 34  # pins; only some pins can measure a knob while Wi-Fi is on
-GOAL = 0  # key in the database
+GOAL = 0  # key in the store
 COLDEST, WARMEST = 10, 30  # degrees at the two ends of the knob
 MEASURES_S = 1
 

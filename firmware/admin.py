@@ -7,7 +7,7 @@ handles them, and `firmware.admin_names` describes them.
 from raftnow.raft.message import const
 
 # What a POLL asks for.
-DATABASE = const(0)  # the state machine's snapshot
+STORE = const(0)  # the state machine's snapshot
 MEMBERS = const(1)
 COUNTS = const(2)  # firmware.health.counts
 NEIGHBOURS = const(3)  # firmware.radio.neighbours

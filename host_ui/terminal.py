@@ -9,8 +9,8 @@ from textual.app import App
 from textual.binding import Binding
 from textual.widgets import DataTable, Footer, Input, Label, RichLog
 
-from raftnow.host_ui.client.database import shortened
 from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.client.store_text import shortened
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.node_state import ROLE_SIGNS, counted
 from raftnow.raft.message import NOBODY
@@ -93,9 +93,9 @@ class Terminal(App):
         self._state.update(printable(_state(model, link)))
         nodes, keys = model.node_ids(), model.keys()
         names = ["[%s]" % shortened(printable(str(key)), LETTERS_MAX) for key in keys]
-        databases = [node.database for node in model.nodes.values() if node.database]
+        stores = [node.store for node in model.nodes.values() if node.store]
         widths = [
-            max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(key))) + 2 for d in databases)])
+            max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(key))) + 2 for d in stores)])
             for name, key in zip(names, keys, strict=True)
         ]
         hidden = DETAILS if self.size.width < NARROW else ()
@@ -180,10 +180,10 @@ def _row(model, node_id, keys):
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)
     for key in keys:
-        if node.database is None:
+        if node.store is None:
             yield Text("·", "dim")
         elif model.differs(node_id, key):
-            yield Text("≠" + _shown(node.database.get(key)), "bold red")
+            yield Text("≠" + _shown(node.store.get(key)), "bold red")
         else:
             old = node.silent or node.outdated
-            yield Text(_shown(node.database.get(key)), "dim" if old else "")
+            yield Text(_shown(node.store.get(key)), "dim" if old else "")

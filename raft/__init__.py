@@ -5,11 +5,11 @@ virtual boards, in the simulator and in the tests. `raft.core` says what a drive
 `raft.interfaces` what it has to provide. Here, three nodes elect a leader and replicate one write:
 
 >>> from random import Random
->>> from raftnow.raft import auth, core, database, membership, message, settings, wire
+>>> from raftnow.raft import auth, core, kvstore, membership, message, settings, wire
 >>> voters = membership.Configuration([(node_id, 1, message.VOTER, 0) for node_id in (1, 2, 3)])
 >>> nodes = {}
 >>> for node_id in (1, 2, 3):
-...     store, rng = database.Database(), Random(node_id)
+...     store, rng = kvstore.KeyValueStore(), Random(node_id)
 ...     node = core.Raft(node_id, 1, voters, store, settings.Settings(), rng.randrange)
 ...     node.start(now_ms=0)
 ...     nodes[node] = wire.Codec(1, auth.SecretRing(b"the cluster's secret"), node_id, 1)
@@ -25,7 +25,7 @@ virtual boards, in the simulator and in the tests. `raft.core` says what a drive
 ...     for node in nodes:
 ...         node.tick(now_ms)
 ...         if now_ms == 500 and node.role == message.LEADER:
-...             index = node.propose(database.set_command("lamp", 1))
+...             index = node.propose(kvstore.set_command("lamp", 1))
 ...         if node.ready() is not None:
 ...             node.saved()  # a real driver first writes to its Storage
 ...         node.send(lambda outgoing: broadcast(node, outgoing))

@@ -31,7 +31,7 @@ Value = int | str
 
 
 class StateMachine(Protocol):
-    """The replicated state (§2). `raft.database.Database` is the one that ships.
+    """The replicated state (§2). `raft.kvstore.KeyValueStore` is the one that ships.
 
     It must be deterministic: the same commands in the same order give the same results, snapshots
     and digests, on every node and with every firmware version. So it uses no clock, random numbers,

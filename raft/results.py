@@ -16,5 +16,5 @@ RESULT_TEXTS = {
     message.OVERFLOW: "rejected: the sum does not fit into 32 bits",
     message.MISMATCH: "rejected: the key holds another value",
     message.NOT_AN_INTEGER: "rejected: the key holds a string, not an integer",
-    message.FULL: "rejected: the database is full, delete something first",
+    message.FULL: "rejected: the store is full, delete something first",
 }

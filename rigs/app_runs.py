@@ -311,7 +311,7 @@ class FuzzedWorld(AppWorld):
             broker.publish_to_client("homeassistant/status", "online")
         if not broker.unacknowledged():
             self._changes += 1
-            broker.want(_TOPIC + "database/%s/set" % _BROKER_KEY, str(self._changes))
+            broker.want(_TOPIC + "store/%s/set" % _BROKER_KEY, str(self._changes))
 
     def _demand_app(self, name: str) -> None:
         """Push an app; every node has to start it."""
@@ -322,7 +322,7 @@ class FuzzedWorld(AppWorld):
 
     def _demand_gateway(self) -> None:
         """A gateway has to be active: a new change is committed, and published."""
-        topic, before = _TOPIC + "database/" + _BROKER_KEY, self._changes
+        topic, before = _TOPIC + "store/" + _BROKER_KEY, self._changes
 
         def is_committed() -> bool:
             return int(self.broker.kept.get(topic, 0)) > before

@@ -8,11 +8,11 @@ from examples.lampplan import LampPlan
 from raftnow.firmware.faults import Faults
 from raftnow.firmware.radio import espnow
 from raftnow.firmware.storage.journal import Journal
-from raftnow.raft.database import Database
 from raftnow.raft.interfaces import Radio, StateMachine, Storage
+from raftnow.raft.kvstore import KeyValueStore
 
 
-def state_machine(implementation: Database | LampPlan) -> StateMachine:
+def state_machine(implementation: KeyValueStore | LampPlan) -> StateMachine:
     return implementation
 
 

@@ -8,7 +8,7 @@ import importlib
 import json
 import tempfile
 
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from tests.portable.test_gateway import House
 
 VALUES = {"a b": 3, "lamp": "on", "ü/+#": "hello"}

@@ -5,7 +5,7 @@ from dataclasses import replace
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.recording import Note
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.database import Database, set_command
+from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -46,7 +46,7 @@ class RandomRecording:
         self._leader = 1
         self._log = [(1, NOOP, b"")]
         self._sent = 0
-        self._machine = Database()
+        self._machine = KeyValueStore()
         self.now_ms = 5000
 
     def items(self, count):
@@ -94,7 +94,7 @@ class RandomRecording:
         if kind == ACK:
             return self._says(node, ACK, flags=SUCCESS, index=self._sent, heap=9, **make_message)
         heard = self._says(node, STATUS, commit_index=self._sent, role=FOLLOWER, **make_message)
-        heard.database = self._machine.snapshot()
+        heard.store = self._machine.snapshot()
         return heard
 
     def _append(self, node):

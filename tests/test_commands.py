@@ -18,7 +18,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, Writer, header, pack
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli import apps, database, faults, view
+from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
 from tests.demo_cluster import DemoCluster
@@ -55,7 +55,7 @@ def test_a_fault_without_its_command_is_told_how():
 
 
 def test_commands_are_for_the_cluster_of_this_folder(garden, tmp_path, monkeypatch):
-    """But if a demo runs, they are for the demo: trying things must not change a real database."""
+    """But if a demo runs, they are for the demo: trying things must not change a real store."""
     monkeypatch.setattr(commands, "is_running", lambda path: False)
     code, told = raftnow("get", "--json")
     assert code == 0 and json.loads(told)["leader"] == 1
@@ -86,7 +86,7 @@ def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch,
     if words != "status":  # it looks for a shorter time than a silent collector has
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
     monkeypatch.setattr(commands, "is_running", lambda path: False)
-    for module, name in ((database, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
+    for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
         monkeypatch.setattr(module, name, 4)
     known = Cluster.load()
     if "4 clients" in why:
@@ -233,7 +233,7 @@ def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
 
 
 def test_without_a_node_there_is_no_empty_table(monkeypatch):
-    monkeypatch.setattr(database, "ANSWER_S", 0.4)
+    monkeypatch.setattr(store, "ANSWER_S", 0.4)
     with DemoCluster(nodes=1) as one:
         one.kill(1)
         one.sleep(1)

@@ -14,7 +14,7 @@ from raftnow import raft
 from raftnow.collector import protocol
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.raft import wire
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.world import World

@@ -36,11 +36,11 @@ def test_a_failure_is_noticed():
 
 REPLACE_A_COMMITTED_ENTRY = """
 from raftnow.raft.core import Raft
-from raftnow.raft.database import Database
+from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.membership import Configuration
 from raftnow.raft.settings import Settings
 
-raft = Raft(1, 1, Configuration(), Database(), Settings(), lambda n: 0)
+raft = Raft(1, 1, Configuration(), KeyValueStore(), Settings(), lambda n: 0)
 raft.commit(raft.append((1, 0, b"")))
 raft.truncate(1)
 """

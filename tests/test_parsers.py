@@ -23,7 +23,7 @@ from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.raft import membership, wire
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.database import Database, add_command, delete_command, set_command
+from raftnow.raft.kvstore import KeyValueStore, add_command, delete_command, set_command
 from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VOTER, Message
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.results import RESULT_TEXTS
@@ -306,7 +306,7 @@ def test_a_whole_record_that_nobody_writes_is_damage(kind, payload, why):
 # State machines, and what else is in a snapshot.
 
 COMMANDS = {
-    Database: [set_command(1, "v"), add_command("größe", 300), delete_command(2)],
+    KeyValueStore: [set_command(1, "v"), add_command("größe", 300), delete_command(2)],
     lampplan.LampPlan: [lampplan.set_command(420, 80), lampplan.set_command(7, lampplan.FORGET)],
 }
 

@@ -2,8 +2,8 @@
 cluster's name:
 
     raftnow/CLUSTER/online             "online", or "offline": then the others may be old
-    raftnow/CLUSTER/database/lamp      the value of the key "lamp"
-    raftnow/CLUSTER/database/lamp/set  send a new value here
+    raftnow/CLUSTER/store/lamp         the value of the key "lamp"
+    raftnow/CLUSTER/store/lamp/set     send a new value here
     raftnow/CLUSTER/node/3             the state of node 3, as JSON
     raftnow/CLUSTER/leader             the node that leads, or "none"
     raftnow/CLUSTER/result             the result of the last change
@@ -18,7 +18,7 @@ from binascii import unhexlify
 from raftnow.firmware.config_values import is_decimal
 from raftnow.firmware.gateway.mqtt import COMMAND_OPTIONS, STATE_OPTIONS, WANTED_MAX, MqttClient
 from raftnow.raft import message as codes
-from raftnow.raft.database import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set_command
+from raftnow.raft.kvstore import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set_command
 from raftnow.raft.message import const
 from raftnow.raft.results import RESULT_TEXTS
 
@@ -57,8 +57,8 @@ class BrokerConnection:
         self._base = "raftnow/%s/" % level(self._cluster_name)
         self._id = "raftnow_" + identifier(self._cluster_name)
         self.is_online = False  # the broker has accepted the connection
-        self._published = {}  # {key: value}: what we have published, so no more than the database
-        self._index = None  # the broker has the whole database as of this entry
+        self._published = {}  # {key: value}: what we have published, so no more than the store
+        self._index = None  # the broker has the whole store as of this entry
         self._position = 0  # where the search for changed keys continues
         self._stale = []  # [(key, component), or (node id, None)]: retained, and not true
         self._needs_resync = False
@@ -89,7 +89,7 @@ class BrokerConnection:
         if not self.is_online:
             self.is_online = True
             filters = {self._base + "+/+": STATE_OPTIONS, _BIRTH: STATE_OPTIONS}
-            filters[self._base + "database/+/set"] = COMMAND_OPTIONS
+            filters[self._base + "store/+/set"] = COMMAND_OPTIONS
             client.subscribe(filters)
             client.publish(self._base + "online", "online")
             options = {"icon": "mdi:crown"}
@@ -151,7 +151,7 @@ class BrokerConnection:
             value = self._published.get(key)
             self._publish_value(key, value)
             if component != self._component(key, value):
-                self._forget(component, "database_" + identifier(key))
+                self._forget(component, "store_" + identifier(key))
         elif self._needs_resync and now_ms >= self._resync_ms:
             self._needs_resync = False
             self._resync_ms = now_ms + _RESYNC_MS
@@ -159,15 +159,15 @@ class BrokerConnection:
             self._client.subscribe({self._base + "+/+": STATE_OPTIONS})
 
     def _publish_value(self, key: int | str, value: int | str | None) -> None:
-        topic = "%sdatabase/%s" % (self._base, level(key))
+        topic = "%sstore/%s" % (self._base, level(key))
         self._client.publish(topic, "" if value is None else str(value))
 
     def _publish_change(self, key, before, value):
         """Send `value` of `key`, where the broker has `before`. None: the key is missing."""
-        state = "database/" + level(key)
+        state = "store/" + level(key)
         self._publish_value(key, value)
         component, was = self._component(key, value), self._component(key, before)
-        name = "database_" + identifier(key)
+        name = "store_" + identifier(key)
         if was != component and was:
             self._forget(was, name)
         if was == component or not component:
@@ -271,7 +271,7 @@ class BrokerConnection:
         except ValueError:
             text = ""
         levels = topic[len(self._base) :].split("/") if topic.startswith(self._base) else []
-        if len(levels) == 3 and levels[0] == "database" and levels[2] == "set":
+        if len(levels) == 3 and levels[0] == "store" and levels[2] == "set":
             name = levels[1]
             if len(name) > _LEVEL_MAX:
                 name, text = name[:_SAID_MAX], None
@@ -304,7 +304,7 @@ class BrokerConnection:
         if part == "node" and isinstance(key, int) and 0 < key < codes.FIRST_CLIENT_ID:
             return None if key in self._members() else (key, None)
         value = self._value(key)
-        if part != "database" or value is not None and text == str(value):
+        if part != "store" or value is not None and text == str(value):
             return None
         component = self._component(key, before)
         is_replaced_anyway = key not in self._published and component == self._component(key, value)

@@ -23,7 +23,7 @@ from raftnow.firmware.config_values import ConfigError, is_decimal, pop_int, pop
 from raftnow.firmware.metadata import GATEWAY, with_field
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
-from raftnow.raft.database import check_key
+from raftnow.raft.kvstore import check_key
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
 

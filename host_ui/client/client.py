@@ -19,15 +19,15 @@ from dataclasses import dataclass
 
 from raftnow.collector import protocol
 from raftnow.firmware import faults
-from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, DATABASE
+from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
 from raftnow.host_ui.client.commands import Commands
-from raftnow.host_ui.client.database import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
 from raftnow.host_ui.client.reads import REACHABLE_MS, Reads
 from raftnow.host_ui.client.requests import Command, Reading, check_node
+from raftnow.host_ui.client.store_text import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
@@ -60,7 +60,7 @@ class ReceivedFrame:
     """One frame that the collector heard, or that we gave it to send (`ours`).
 
     `frame` is decrypted if it is authentic. `message` is None if the frame was dropped: `reason` is
-    then one of wire.DROP_REASONS, "replay" or "unverified" (firmware.membership.peers). `database`:
+    then one of wire.DROP_REASONS, "replay" or "unverified" (firmware.membership.peers). `store`:
     the snapshot that this frame completed, else None.
     """
 
@@ -72,7 +72,7 @@ class ReceivedFrame:
     rssi: int | None = None  # dBm, at the collector
     mac: bytes | None = None
     ours: bool = False
-    database: bytes | None = None
+    store: bytes | None = None
 
     @classmethod
     def by(cls, codec, at_ms, frame, ticks_ms=None, rssi=None, mac=None, ours=False):
@@ -161,9 +161,9 @@ class Client:
         """Take the commands that have finished since the last call."""
         return self._commands.finished()
 
-    def databases(self) -> dict[int, tuple]:
-        """{node: (applied index, {key: value})}: the last complete database of each node."""
-        return {n: seen.database for n, seen in sorted(self.nodes.items()) if seen.database}
+    def stores(self) -> dict[int, tuple]:
+        """{node: (applied index, {key: value})}: the last complete store of each node."""
+        return {n: seen.store for n, seen in sorted(self.nodes.items()) if seen.store}
 
     def tick(self, now_ms: int) -> None:
         """Do what is due: renew the subscription, repeat commands or give them up, poll nodes."""
@@ -247,11 +247,9 @@ class Client:
         data = faults.body(amount, lasts_s, members)
         return self._start(node, now_ms, words or FAULT_TEXTS[what], operation=what, fault=data)
 
-    def read(
-        self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = DATABASE
-    ) -> Reading:
+    def read(self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = STORE) -> Reading:
         """Read from node `node`, with `level` STALE, LINEARIZABLE or LEASE; return the Reading.
-        `part`: DATABASE, MEMBERS, or COUNTS, NEIGHBOURS, WEAR or APP_STATUS of that node. Raises
+        `part`: STORE, MEMBERS, or COUNTS, NEIGHBOURS, WEAR or APP_STATUS of that node. Raises
         ValueError for a wrong id."""
         return self._reads.start(node, now_ms, level, part)
 
@@ -349,7 +347,7 @@ class Client:
             self._led_ms = now_ms
         elif message.dst == self.id:
             if message.type == STATUS:
-                heard.database = self._reads.answered(message, len(heard.frame), now_ms)
+                heard.store = self._reads.answered(message, len(heard.frame), now_ms)
             elif message.type == RESULT:
                 to = (message.dst_incarnation, message.dst_epoch)
                 is_ours = to == (self.codec.incarnation, self.codec.epoch)

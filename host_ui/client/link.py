@@ -18,16 +18,16 @@ from raftnow.firmware.admin import (
     ADMIN_PATCH,
     ADMIN_RUN,
     ADMIN_TRANSFER,
-    DATABASE,
     MEMBERS,
+    STORE,
 )
 from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
 from raftnow.host_ui.client.cluster import Cluster, ClusterError
-from raftnow.host_ui.client.database import CHANGES
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
 from raftnow.host_ui.client.simulated import Clock
+from raftnow.host_ui.client.store_text import CHANGES
 from raftnow.raft.message import LINEARIZABLE, REMOVED
 
 RECEIVE_MAX = 65535
@@ -379,8 +379,8 @@ class Link:
                 return command
             self.run(lambda: False, AGAIN_S)
 
-    def read(self, node, timeout_s, level=LINEARIZABLE, part=DATABASE):
-        """Read the database (or another `part`, see Client.read) from node `node`; return the
+    def read(self, node, timeout_s, level=LINEARIZABLE, part=STORE):
+        """Read the store (or another `part`, see Client.read) from node `node`; return the
         Reading. With the level LINEARIZABLE, it is not older than this call.
 
         Raises ValueError for a wrong id, LinkError if the collector does not answer.
@@ -448,6 +448,6 @@ class Link:
                 "there is no node %d here, only %s" % (node, ", ".join(map(str, known)))
             )
 
-    def databases(self):
-        """{node: (applied index, {key: value})}: the last complete database of each node."""
-        return self.client.databases()
+    def stores(self):
+        """{node: (applied index, {key: value})}: the last complete store of each node."""
+        return self.client.stores()

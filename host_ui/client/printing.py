@@ -1,4 +1,4 @@
-"""Prints to a terminal. Texts of nodes, databases and files may contain control codes for it."""
+"""Prints to a terminal. Texts of nodes, stores and files may contain control codes for it."""
 
 import json
 import sys

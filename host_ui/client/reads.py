@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from raftnow.firmware.admin import (
     APP_STATUS,
     COUNTS,
-    DATABASE,
     FIRMWARE,
     GATEWAY_STATUS,
     MEMBERS,
     NEIGHBOURS,
+    STORE,
     WEAR,
 )
 from raftnow.firmware.gateway.gateway import read_status
@@ -22,22 +22,22 @@ from raftnow.firmware.health import counts
 from raftnow.firmware.radio import neighbours
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client.apps import AppStatus
-from raftnow.host_ui.client.database import contents, database_of
 from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_node
+from raftnow.host_ui.client.store_text import contents, store_of
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
-CHUNK_MS = 150  # a node that was asked for the next chunk of its database has answered by then
+CHUNK_MS = 150  # a node that was asked for the next chunk of its store has answered by then
 EVERY_MS = 2000  # each node is polled this often: acks do not contain role, vote and uptime
 AGAIN_MS = 300  # before a node with news is polled again
 AIRTIME_SHARE = 0.02
 REACHABLE_MS = 1000
-TURNS = (APP_STATUS, MEMBERS, WEAR)  # what to ask for, in turn, if the database is known
+TURNS = (APP_STATUS, MEMBERS, WEAR)  # what to ask for, in turn, if the store is known
 
-# How to decode what is not the database.
+# How to decode what is not the store.
 _READ = {
     MEMBERS: lambda image: decode(image).members,
     COUNTS: counts.decode,
@@ -56,16 +56,16 @@ class KnownNode:
     boot: tuple[int, int]  # incarnation, epoch
     last_seen_ms: int = 0
     stated: tuple | None = None  # (applied index, digest or None) that the node stated last
-    known: tuple | None = None  # (applied index, digest) of `database`
-    database: tuple | None = None  # (applied index, {key: value})
+    known: tuple | None = None  # (applied index, digest) of `store`
+    store: tuple | None = None  # (applied index, {key: value})
     answer_length: int = FRAME_MAX
     poll: Reading | None = None  # the last one
     polled_ms: int = -EVERY_MS
     turns: int = 0
 
     def urgency(self, now_ms: int, known: set) -> int | None:
-        """When to poll it. 0: first, as the rest of its database is missing. 1: it has news. 2: the
-        same, but another node with that database was polled already (`known`). 3: it is its turn.
+        """When to poll it. 0: first, as the rest of its store is missing. 1: it has news. 2: the
+        same, but another node with that store was polled already (`known`). 3: it is its turn.
         None: not now."""
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.last_seen_ms < REACHABLE_MS:
@@ -153,7 +153,7 @@ class Reads:
         if not waiting:
             return
         urgency, _, node = min(waiting)
-        seen, part = self.nodes[node], DATABASE
+        seen, part = self.nodes[node], STORE
         if urgency == 0:
             self._ask(seen.poll, now_ms)
             return
@@ -180,7 +180,7 @@ class Reads:
         return True
 
     def answered(self, message: Message, length: int, now_ms: int) -> bytes | None:
-        """Take a STATUS for us, a frame of `length` bytes. Returns the snapshot of the database if
+        """Take a STATUS for us, a frame of `length` bytes. Returns the snapshot of the store if
         it is complete now. A STATUS that answers no read is ignored: it may be recorded."""
         reading = self._pending.get(message.request)
         if reading is None or message.src != reading.node:
@@ -196,20 +196,20 @@ class Reads:
             self._ask(reading, now_ms)
             return None
         try:
-            if reading.part != DATABASE:
+            if reading.part != STORE:
                 reading.values = _READ[reading.part](whole)
             else:
-                database = database_of(whole)
-                if database.digest() != message.digest:
+                store = store_of(whole)
+                if store.digest() != message.digest:
                     return None  # damaged: `tick` asks again
-                reading.values = contents(database)
-                seen.known, seen.database = moment, (message.applied_index, reading.values)
+                reading.values = contents(store)
+                seen.known, seen.store = moment, (message.applied_index, reading.values)
         except ValueError:
             return None
         reading.applied_index = message.applied_index
         reading.boot = (message.incarnation, message.epoch)
         self._end(reading, DONE, now_ms)
-        return whole if reading.part == DATABASE else None
+        return whole if reading.part == STORE else None
 
     def _end(self, reading, state, now_ms):
         reading.state = state

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from raftnow.firmware.admin import DATABASE, NOT_NOW
+from raftnow.firmware.admin import NOT_NOW, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
 
@@ -123,7 +123,7 @@ class Reading:
     node: int
     started_ms: int
     level: int = LINEARIZABLE
-    part: int = DATABASE
+    part: int = STORE
     is_poll: bool = False  # nobody waits for it: it may only use a share of the airtime
     state: str = SENT
     values: object = None  # depends on `part`; MEMBERS: [(id, incarnation, role, chip)]

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 from raftnow.firmware.admin_names import ADMIN_TEXTS, ALL_RESULT_TEXTS, PART_TEXTS
 from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.database import entry_text
+from raftnow.host_ui.client.store_text import entry_text
 from raftnow.host_ui.model.filter import Filter
 from raftnow.host_ui.model.recording import Note
 from raftnow.host_ui.model.timeline import History

@@ -1,4 +1,4 @@
-"""Checks whether the answers that clients got from the database are linearizable.
+"""Checks whether the answers that clients got from the store are linearizable.
 
 Linearizable (Herlihy & Wing, 1990) means: there is an order of all operations that explains every
 answer, and each operation took effect between its call and its return. If that is true for each
@@ -33,8 +33,8 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from operator import attrgetter
 
-from raftnow.host_ui.client.database import Key, Value, value_text
-from raftnow.raft.database import Database
+from raftnow.host_ui.client.store_text import Key, Value, value_text
+from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import (
     COMMITTED,
     INDETERMINATE,
@@ -63,9 +63,9 @@ class Operation:
 
     `client`: one word. `kind`: set, add, cas, delete or read. `arguments`: the value of a set, the
     number of an add, the expected and the new value of a cas. `key`: None: a read of the whole
-    database. `code` (raft/message.py): if it is INDETERMINATE, `returned_us` is None; from REJECTED
+    store. `code` (raft/message.py): if it is INDETERMINATE, `returned_us` is None; from REJECTED
     on, the operation had no effect. `value`: the result of a read; {key: value} for the whole
-    database. Values are int, str, or None for a missing key. With `level` STALE, `node` is the one
+    store. Values are int, str, or None for a missing key. With `level` STALE, `node` is the one
     that answered, and `boot` counts its restarts.
     """
 
@@ -82,8 +82,8 @@ class Operation:
     boot: int = 0
 
     @property
-    def database(self) -> dict[Key, Value]:
-        """The result of a read of the whole database."""
+    def store(self) -> dict[Key, Value]:
+        """The result of a read of the whole store."""
         assert isinstance(self.value, dict)
         return self.value
 
@@ -101,7 +101,7 @@ class Operation:
         if self.kind == "read" and self.key is None:
             words += [
                 "=",
-                *("%s=%s" % (value_text(c), value_text(v)) for c, v in self.database.items()),
+                *("%s=%s" % (value_text(c), value_text(v)) for c, v in self.store.items()),
             ]
         elif self.kind == "read":
             assert not isinstance(self.value, dict)
@@ -111,7 +111,7 @@ class Operation:
 
 @dataclass(slots=True)
 class OperationHistory:
-    """`operations` in any order, on a database that was new at first."""
+    """`operations` in any order, on a store that was new at first."""
 
     operations: list[Operation] = field(default_factory=list)
 
@@ -158,7 +158,7 @@ class Verdict:
 def check(history: OperationHistory, states_max: int = STATES_MAX) -> Verdict:
     """Check `history`; `states_max`: for each key."""
     verdict = Verdict()
-    first = Database().values
+    first = KeyValueStore().values
     for key, operations in by_key(history).items():
         # A rejected operation had no effect.
         steps = [_Step.of(one) for one in operations if one.code in _CODE_WORDS]
@@ -176,21 +176,21 @@ def check(history: OperationHistory, states_max: int = STATES_MAX) -> Verdict:
 
 
 def by_key(history: OperationHistory) -> dict[Key, list[Operation]]:
-    """The operations on each key. A read of the whole database counts as a read of each key."""
+    """The operations on each key. A read of the whole store counts as a read of each key."""
     reads = [one for one in history.operations if one.key is None]
-    found = {key: [] for read in reads for key in read.database}
+    found = {key: [] for read in reads for key in read.store}
     for one in history.operations:
         if one.key is not None:
             found.setdefault(one.key, []).append(one)
     for key, operations in found.items():
         for read in reads:
-            operations.append(replace(read, key=key, value=read.database.get(key)))
+            operations.append(replace(read, key=key, value=read.store.get(key)))
     return found
 
 
 def value_after(kind: str, arguments: tuple, present: object) -> tuple[object, int]:
     """(value, code) after a change of a key with the value `present`. The rules are those of
-    raft/database.py, without its limit of size."""
+    raft/kvstore.py, without its limit of size."""
     if kind == "set":
         return arguments[0], COMMITTED
     if kind == "delete":

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from raftnow.host_ui.client.database import Key, Value
+from raftnow.host_ui.client.store_text import Key, Value
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.raft.names import ROLE_NAMES
@@ -30,7 +30,7 @@ class NodeState:
     commit_index: int | None = None
     applied_index: int | None = None
     digest: int | None = None
-    database: dict[Key, Value] | None = None  # after entry `values_index`
+    store: dict[Key, Value] | None = None  # after entry `values_index`
     values_index: int | None = None
     changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
     heap: int | None = None  # bytes free
@@ -56,8 +56,8 @@ class NodeState:
 
     @property
     def outdated(self) -> bool:
-        """True if the node has applied more entries than we see in `database`."""
-        if self.database is None or self.values_index is None:
+        """True if the node has applied more entries than we see in `store`."""
+        if self.store is None or self.values_index is None:
             return False
         stated = self.applied_index
         if self.role == LEADER:

@@ -54,7 +54,7 @@ class Note:
 Item = ReceivedFrame | Note
 # The fields that a recording contains of a ReceivedFrame and of a Note.
 _HEARD = {"at_ms": int, "frame": bytes, "reason": str, "rssi": int, "mac": bytes, "ours": bool}
-_HEARD["database"] = bytes
+_HEARD["store"] = bytes
 _NOTE = {"at_ms": int, "node": int, "text": str}
 
 

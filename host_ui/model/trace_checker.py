@@ -14,9 +14,9 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from raftnow.firmware.admin import DATABASE
+from raftnow.firmware.admin import STORE
 from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.client.database import entry_text
+from raftnow.host_ui.client.store_text import entry_text
 from raftnow.host_ui.model.alarms import (
     APPEND_ONLY,
     COMMIT_RULE,
@@ -96,7 +96,7 @@ class TraceChecker:
         self.now_ms = heard.at_ms
         before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:
-            if message.type == POLL and message.level != STALE and message.part == DATABASE:
+            if message.type == POLL and message.level != STALE and message.part == STORE:
                 # A repeated read keeps its number: what counts is what was known the first time.
                 self.reads.setdefault((message.src, message.request), self.confirmed or (0, source))
                 _bound(self.reads)
@@ -292,7 +292,7 @@ class TraceChecker:
         index, digest = message.applied_index, message.digest
 
         def text(digest):
-            return "has database %08x after entry %d" % (digest, index)
+            return "has store %08x after entry %d" % (digest, index)
 
         self._claim(MACHINES, self.states, index, digest, source, text)
 

@@ -12,8 +12,8 @@ from raftnow.host_ui.viewer.qt import not_null
 
 LAYOUT = 4  # version of the first layout: count up when you change it
 BOTTOM, RIGHT = Qt.DockWidgetArea.BottomDockWidgetArea, Qt.DockWidgetArea.RightDockWidgetArea
-AT_FIRST = "database"  # the only open panel in a new window
-TABS = ("nodes", "logs", "events", "frames")  # below the database, as tabs
+AT_FIRST = "store"  # the only open panel in a new window
+TABS = ("nodes", "logs", "events", "frames")  # below the store, as tabs
 WIDTH = 620  # px, of the panels on the right
 TITLES, LEAST = 60, 200  # px: height of title and tab; smallest height of a panel
 

@@ -1,4 +1,4 @@
-"""The form below the database: it changes a key, and shows the steps of that change."""
+"""The form below the store: it changes a key, and shows the steps of that change."""
 
 from collections.abc import Callable
 
@@ -15,8 +15,8 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client import requests
-from raftnow.host_ui.client.database import Key, read_integer, read_key, read_values
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.store_text import Key, read_integer, read_key, read_values
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.progress import steps
 from raftnow.host_ui.viewer import theme
@@ -36,7 +36,7 @@ WHAT = {
 
 
 class Form(QWidget):
-    """Changes the database through `link`, and shows the steps from `model`."""
+    """Changes the store through `link`, and shows the steps from `model`."""
 
     def __init__(self, link: Link, model: Model):
         super().__init__()

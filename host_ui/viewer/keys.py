@@ -22,7 +22,7 @@ class Row:
 
 # Name, title and key of each panel.
 PANELS = (
-    ("database", "Database", "F4"),
+    ("store", "Store", "F4"),
     ("nodes", "Nodes", "F5"),
     ("logs", "Logs", "F6"),
     ("timeline", "Timeline", "F7"),

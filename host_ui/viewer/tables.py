@@ -1,4 +1,4 @@
-"""The tables of the nodes, their databases and their logs."""
+"""The tables of the nodes, their stores and their logs."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,8 +12,8 @@ from PyQt6.QtWidgets import (
     QTableWidgetItem,
 )
 
-from raftnow.host_ui.client.database import entry_text, key_text, shortened, value_text
 from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.client.store_text import entry_text, key_text, shortened, value_text
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import ROLE_SIGNS, NodeState
 from raftnow.host_ui.viewer import theme
@@ -183,7 +183,7 @@ FACTS = (
     ),
     (
         "applied",
-        "The entries up to this one are in the node's database.",
+        "The entries up to this one are in the node's store.",
         lambda b: b.applied_index,
     ),
     (
@@ -220,16 +220,16 @@ def _fact(model, node, tip, read) -> Cell:
     return Cell(short, tip if short == text else text, "dim" if node.silent else "text")
 
 
-# Databases.
+# Stores.
 
 
-def of_databases(model: Model, now_ms: float) -> list[Line]:
-    """A row for each key, a column for each node. A value that differs from the newest database
+def of_stores(model: Model, now_ms: float) -> list[Line]:
+    """A row for each key, a column for each node. A value that differs from the newest store
     has a sign and a colour."""
     newest = model.reference()
     keys = model.keys()
     if not keys:
-        why = "The database is empty." if newest else "No node has sent its database yet."
+        why = "The store is empty." if newest else "No node has sent its store yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
     lines = []
     for key in keys:
@@ -240,9 +240,9 @@ def of_databases(model: Model, now_ms: float) -> list[Line]:
 
 
 def _held(model, node, key, newest, now_ms) -> Cell:
-    if node.database is None:
-        return Cell(UNKNOWN, "this node has not sent its database yet", "dim", "field")
-    value = node.database.get(key)
+    if node.store is None:
+        return Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
+    value = node.store.get(key)
     text = NOTHING if value is None else printable(str(value))
     tip = f"{value_text(value)}, after entry {node.values_index}"
     if not isinstance(value, int):
@@ -250,7 +250,7 @@ def _held(model, node, key, newest, now_ms) -> Cell:
     ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
     if model.differs(node.node_id, key, newest[1]):
         text, ground = f"≠ {text}", "differs"
-        tip += f"; the newest database, after {newest[0]}, has {value_text(newest[1].get(key))}"
+        tip += f"; the newest store, after {newest[0]}, has {value_text(newest[1].get(key))}"
     return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
 
 

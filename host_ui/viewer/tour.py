@@ -26,7 +26,7 @@ class Step:
 class Tour:
     """Goes through STEPS. `model`: the state of the cluster.
 
-    `write(node, value)` changes the database through a node (None: any). `faults` has inject("kill
+    `write(node, value)` changes the store through a node (None: any). `faults` has inject("kill
     3"), inject("start 3"), part(groups of nodes) and heal(); None: the user has to do it. `moral`
     explains what has happened. `step` is None at the end.
     """
@@ -121,7 +121,7 @@ class Tour:
     def _a_change(self):
         model, before = self.model, self.model.commit_index or 0
         yield Step(
-            "Change the database: press W, type a key and a value, and press Enter.",
+            "Change the store: press W, type a key and a value, and press Enter.",
             lambda: model.has_change(before),
             "Write 34",
             lambda: self._write(model.leader(), 34),
@@ -129,7 +129,7 @@ class Tour:
         yield (
             f"Node {model.leader()} wrote the change to its log and sent it to all nodes. When a"
             " majority had it on flash, it was committed. Then every node put it into its"
-            " database."
+            " store."
         )
 
     def _the_leader_dies(self):
@@ -210,7 +210,7 @@ class Tour:
         )
         yield (
             "The old leader heard the higher term and became a follower. The change that it could"
-            " not commit was deleted. All databases are the same again. You can go on with the"
+            " not commit was deleted. All stores are the same again. You can go on with the"
             " menu Lessons."
         )
 

@@ -74,7 +74,7 @@ SLOW = 0.1  # slow motion: seconds of the nodes in one of ours
 READ_S = 0.008  # how long to read in a recording for each repaint
 SIZE = 1366, 820  # px, if the screen is large enough
 FRAME = 4, 48  # px for borders and title bar, as their real size is known too late
-KEY = 2  # the key in the database that the tour changes
+KEY = 2  # the key in the store that the tour changes
 FOLDER = "recordings"
 RECORDINGS = f"Recording (*{SUFFIX})"
 OWN_KEYS = (
@@ -147,7 +147,7 @@ class Window(QMainWindow):
         self.docks.restore()
         if replay is not None:
             self.topology.hint = ""
-            self.docks.docks["database"].setHidden(bool(lesson))
+            self.docks.docks["store"].setHidden(bool(lesson))
             for name in ("nodes", "logs") if lesson else ("timeline",):
                 self.docks.show(name)
             if lesson:
@@ -182,7 +182,7 @@ class Window(QMainWindow):
         self.faults = Faults(self, self._simulated)
         self.invariants = InvariantBanner(self.player, self._hold_at, self._explain)
         self.error_banner = Banner("error")
-        self.database = Table("databases of the nodes")
+        self.store = Table("stores of the nodes")
         self.nodes = Table("what is known of the nodes")
         self.logs = Table("logs of the nodes", QHeaderView.ResizeMode.ResizeToContents)
         self.events = Events(wall_ms)
@@ -229,7 +229,7 @@ class Window(QMainWindow):
             Row("press", "", "Press the button of the chosen node", "T", self._press),
             Row("menu", "", "The menu of the chosen node", "Menu; Shift+F10", self._menu),
             Row("heal", "", "End all faults", "B", faults.heal),
-            Row("write", "", "Change the database", "W", self._to_form),
+            Row("write", "", "Change the store", "W", self._to_form),
             Row("tour", HELP, "&Tour", "F2", self._tour),
             Row("invariants", HELP, "Safety &invariants", "F3", self._explain),
             Row("help", HELP, "&Keys and signs", "F1; ?", self._help),
@@ -286,16 +286,16 @@ class Window(QMainWindow):
             above.addWidget(one)
         self.setMenuWidget(top)
         self.setCentralWidget(self.topology)
-        databases = QWidget()
-        below = QVBoxLayout(databases)
+        stores = QWidget()
+        below = QVBoxLayout(stores)
         below.setContentsMargins(theme.GAP, 0, 0, 0)
-        self.database.setSizePolicy(QSizePolicy.Policy.Expanding, QSizePolicy.Policy.Maximum)
-        below.addWidget(self.database)
+        self.store.setSizePolicy(QSizePolicy.Policy.Expanding, QSizePolicy.Policy.Maximum)
+        below.addWidget(self.store)
         if self.form is not None:
             below.addWidget(self.form)
         below.addStretch(1)
         panels = {name: getattr(self, name) for name in ("nodes", "logs", "events", "frames")}
-        panels |= {"database": databases, "timeline": self.timeline}
+        panels |= {"store": stores, "timeline": self.timeline}
         # A lesson always begins with the same panels.
         is_lesson = isinstance(self.guide, LessonBanner)
         self.docks = Docks(self, panels, Preferences() if is_lesson else self.preferences)
@@ -321,7 +321,7 @@ class Window(QMainWindow):
                 lambda *how: self._simulated and self._simulated.set_input(*how)
             )
         self.nodes.chosen.connect(lambda _, column: self.select(self.model.node_ids()[column]))
-        self.database.chosen.connect(self._to_cell)
+        self.store.chosen.connect(self._to_cell)
         self.logs.chosen.connect(self._to_entry)
         self.events.chosen.connect(self._to_event)
         self.timeline.lanes.moved.connect(self._hold_at)
@@ -406,8 +406,8 @@ class Window(QMainWindow):
         self.invariants.refresh()
         self.guide.refresh(now_ms)
         heads = tables.heads(model)
-        if is_seen(self.database):
-            self.database.show_lines(heads, tables.of_databases(model, player.at_ms))
+        if is_seen(self.store):
+            self.store.show_lines(heads, tables.of_stores(model, player.at_ms))
         if is_seen(self.nodes):
             self.nodes.show_lines(heads, tables.of_nodes(model))
         if is_seen(self.logs) and self.logs.show_lines(*tables.of_logs(model)):
@@ -576,7 +576,7 @@ class Window(QMainWindow):
     def _to_form(self) -> None:
         if self.form is not None and self.player.live:
             self.form.setEnabled(True)  # the next refresh would do it, but keys may arrive earlier
-            self.docks.show("database")
+            self.docks.show("store")
             (self.form.value if self.form.key.text() else self.form.key).setFocus()
 
     def _to_cell(self, row: int, column: int) -> None:

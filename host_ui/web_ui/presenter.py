@@ -3,11 +3,11 @@ JSON."""
 
 from collections.abc import Callable, Sequence
 
-from raftnow.host_ui.client.database import read_key, read_values
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, REFUSED, Command
 from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.store_text import read_key, read_values
 from raftnow.host_ui.model.lessons import Lesson
 from raftnow.host_ui.model.node_actions import NodeActions
 from raftnow.host_ui.model.player import Player

@@ -220,7 +220,7 @@ def catch_up(
     absent=(1, 3),
 ):
     """Seconds until nodes that were off have all data again, and the airtime for that. `missed`:
-    the writes that they missed. `strings`: long strings in the database. `nodes`: how many were
+    the writes that they missed. `strings`: long strings in the store. `nodes`: how many were
     off. A node that missed more than the log keeps gets a snapshot."""
     rows = []
     for missed, strings in distances:

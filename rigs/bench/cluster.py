@@ -5,7 +5,7 @@ from math import cos, pi, sin
 
 from raftnow.firmware.radio.airtime import FAR
 from raftnow.firmware.storage import ring_storage
-from raftnow.raft.database import STRING_MAX_BYTES, set_command
+from raftnow.raft.kvstore import STRING_MAX_BYTES, set_command
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.rates import MBITS, airtime_us
@@ -121,7 +121,7 @@ class BenchCluster:
             self.write(me)
 
     def fill(self, strings):
-        """Write this many strings of 128 bytes to the database."""
+        """Write this many strings of 128 bytes to the store."""
         for number in range(strings):
             self.write(self.world.leader(), set_command("text %d" % number, "x" * STRING_MAX_BYTES))
 

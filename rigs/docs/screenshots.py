@@ -127,8 +127,8 @@ def the_radio_is_cut(window):
 
 
 def shown(window, key):
-    """The texts in the table for one key of the database, node by node."""
+    """The texts in the table for one key of the store, node by node."""
     keys = window.model.keys()
     row = keys.index(key) if key in keys else -1
-    items = [window.database.item(row, column) for column in range(len(window.model.nodes))]
+    items = [window.store.item(row, column) for column in range(len(window.model.nodes))]
     return [item and item.text() for item in items]

@@ -15,7 +15,7 @@ import marshal
 from functools import cache
 
 from raftnow.raft.core import Busy, Raft
-from raftnow.raft.database import Database
+from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (
     ACK,
@@ -75,7 +75,9 @@ class StateSpace:
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
         first = Configuration([(me, 1, VOTER, 0) for me in NODES])
         settings = Settings(snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20)
-        self.cores = {me: Raft(me, 1, first, Database(), settings, lambda n: 0) for me in NODES}
+        self.cores = {
+            me: Raft(me, 1, first, KeyValueStore(), settings, lambda n: 0) for me in NODES
+        }
         for core in self.cores.values():
             core.start(-_LONG)
         self._checker = _StepChecker(self.cores)

@@ -8,7 +8,7 @@ import sys
 from raftnow.firmware.radio.neighbours import Neighbours
 from raftnow.firmware.replica import Replica
 from raftnow.raft.core import Raft
-from raftnow.raft.database import Database, set_command
+from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import VOTER
 from raftnow.raft.settings import Settings
@@ -41,7 +41,7 @@ class StubBroker:
 
 
 now_ms = 0
-machine = Database()
+machine = KeyValueStore()
 members = Configuration([(me, 1, VOTER, me) for me in range(1, _NODES + 1)])
 raft = Raft(1, 1, members, machine, Settings(), lambda n: 0)
 replica = Replica(raft, machine, lambda: now_ms, lambda: None)

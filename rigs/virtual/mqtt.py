@@ -16,8 +16,8 @@ from threading import Timer
 
 from raftnow.firmware.admin import GATEWAY_STATUS
 from raftnow.firmware.gateway.mqtt import STATE_OPTIONS, MqttClient, Stream
-from raftnow.host_ui.client.database import commands_of, parsed_command
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.store_text import commands_of, parsed_command
 from raftnow.raft.message import APPEND, COMMITTED, STALE
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.build import DATA
@@ -105,7 +105,7 @@ class MqttUser(MqttClient):
     def want(self, key: str, text: str):
         """Press: at least once, as Home Assistant does."""
         self._number += 1
-        topic = (self._base + "database/%s/set" % key).encode()
+        topic = (self._base + "store/%s/set" % key).encode()
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
         self._say(0x32, body + b"\0" + text.encode())
 
@@ -222,7 +222,7 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
                 )
                 advance(REST_S)
                 elections += log.term - term if death % 4 else 0
-            person.until(lambda: person.last("database/" + KEY) == str(pressed))
+            person.until(lambda: person.last("store/" + KEY) == str(pressed))
             link.run(lambda: log.values(KEY)[-1:] == [pressed], WAIT_S)
     finally:
         broker.kill()

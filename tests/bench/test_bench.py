@@ -7,7 +7,7 @@ import pytest
 from rich.console import Console
 
 from raftnow.firmware.radio.airtime import FAR, FARTHEST
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
 from raftnow.raft.wire import FREE_IN_SNAPSHOT
 from raftnow.tools.sim.air import airtime_us

@@ -98,7 +98,7 @@ def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_
             assert link.wait_leader(WAIT_S) == leader and broken != "board%d" % leader
             done = bench.run("flash", *words, names=[broken, *last], version=2)
             assert done.returncode == 0, done.stderr
-            assert link.run(lambda: (link.databases().get(4) or (0, [0] * 5))[1][2] == 34, WAIT_S)
+            assert link.run(lambda: (link.stores().get(4) or (0, [0] * 5))[1][2] == 34, WAIT_S)
             assert roles(link)[4] == LEARNER
             done = bench.run("update", *words, names=first, version=2)
             assert done.returncode == 0, done.stderr

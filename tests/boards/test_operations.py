@@ -13,7 +13,7 @@ from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
-from raftnow.raft.database import Database
+from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import (
     APPEND,
     COMMITTED,
@@ -34,9 +34,9 @@ from tests.waiting import WAIT_S
 VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
 
 
-def test_a_full_database_is_turned_into_another():
+def test_a_full_store_is_turned_into_another():
     """There is no space for both, so old values must be deleted first."""
-    machine = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, Database(60))
+    machine = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
     for text, command in backup.changes(dict(machine.values), VALUES):
         assert machine.apply(command) == COMMITTED, text
     assert machine.values == VALUES and backup.changes(VALUES, VALUES) == []
@@ -388,10 +388,10 @@ def test_a_cluster_goes_on_without_its_majority():
 
             def all_joined():
                 old.poll()
-                databases = link.databases()
-                return [databases.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {2: 6}] * 5
+                stores = link.stores()
+                return [stores.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {2: 6}] * 5
 
-            assert link.run(all_joined, WAIT_S), link.databases()
+            assert link.run(all_joined, WAIT_S), link.stores()
             assert link.leader() == goes_on
             members = link.read(goes_on, WAIT_S, part=MEMBERS).values
         assert {m[0]: (m[1], m[2]) for m in members} == {

@@ -10,7 +10,7 @@ from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.requests import DONE
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK, COMMITTED, POLL, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_storage import MemoryFiles

@@ -5,14 +5,14 @@ import random
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware.admin import ADMIN_TRANSFER, DATABASE
+from raftnow.firmware.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.membership.peers import echo, find_echo
 from raftnow.firmware.radio.airtime import FAR, airtime_us
-from raftnow.host_ui.client import database, requests
+from raftnow.host_ui.client import requests, store_text
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.reads import TURNS
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
     ACCEPTED,
     ACK,
@@ -440,11 +440,11 @@ def test_polls_use_only_their_share_of_the_airtime():
     assert 0.7 * 0.02 < used_us / 20e6 <= 0.02
 
 
-def test_a_database_that_changes_often_arrives_whole():
+def test_a_store_that_changes_often_arrives_whole():
     one, nodes = client(), [FakeNode(node_id) for node_id in range(1, 6)]
     whole = 0
     for now_ms in range(0, 30000, 5):
-        index = 1 + now_ms // 200  # a change each 200 ms, in a database of three chunks
+        index = 1 + now_ms // 200  # a change each 200 ms, in a store of three chunks
         values = {key: "%040d" % index for key in range(10)}
         if now_ms % 50 == 0:
             digest = holding(values).digest()
@@ -456,7 +456,7 @@ def test_a_database_that_changes_often_arrives_whole():
             answer = nodes[poll.dst - 1].status(one.id, *fields, applied_index=index)
             one.datagram(answer, now_ms)
             poll = next((m for m in sent(one) if m.type == POLL), None)
-        whole += sum(frame.database is not None for frame in one.received())
+        whole += sum(frame.store is not None for frame in one.received())
     assert whole > 40
 
 
@@ -481,12 +481,12 @@ def test_a_node_with_news_is_polled_before_its_turn():
         poll = poll_in(one, now_ms)
         asked.append((poll.dst, poll.part))
         one.datagram(nodes[poll.dst].status(one.id, poll.request, [0] * 5), now_ms)
-    assert {part for _, part in asked[:3]} == {DATABASE}
-    assert set(asked) == {(node_id, part) for node_id in nodes for part in (DATABASE, *TURNS)}
+    assert {part for _, part in asked[:3]} == {STORE}
+    assert set(asked) == {(node_id, part) for node_id in nodes for part in (STORE, *TURNS)}
     assert poll_in(one, now_ms + 200) is None
     one.datagram(nodes[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
     poll = poll_in(one, now_ms + 600)
-    assert (poll.dst, poll.part) == (2, DATABASE)
+    assert (poll.dst, poll.part) == (2, STORE)
 
 
 def answer(one, node, values, offset=0, size=None, **fields):
@@ -540,23 +540,23 @@ def test_an_answer_to_another_client_is_ignored():
     answer(one, node, [1, 2, 3])
     one.datagram(recorded, 10)
     one.datagram(node.status(one.id + 1, 1, [6, 6, 6]), 20)
-    assert one.databases() == {3: (7, {0: 1, 1: 2, 2: 3})}
+    assert one.stores() == {3: (7, {0: 1, 1: 2, 2: 3})}
 
 
-def test_a_reboot_forgets_the_database():
+def test_a_reboot_forgets_the_store():
     one, node = client(), FakeNode(3)
     answer(one, node, [1, 2, 3])
     node.codec.epoch = 2
     one.datagram(node.says(ACK, 1, applied_index=1), 10)
-    assert one.databases() == {}
+    assert one.stores() == {}
 
 
-def test_a_database_in_chunks():
+def test_a_store_in_chunks():
     one, node = client(), FakeNode(3)
     values = [1000 + i for i in range(70)]
     one.datagram(node.says(ACK, 1, applied_index=1), 0)
     now_ms, offsets = 0, []
-    while not one.databases() and now_ms < 3000:
+    while not one.stores() and now_ms < 3000:
         now_ms += 10
         poll = poll_in(one, now_ms)
         if poll is not None:
@@ -564,9 +564,9 @@ def test_a_database_in_chunks():
             chunk = node.status(one.id, poll.request, values, poll.offset, 150)
             one.datagram(chunk, now_ms)
     assert offsets == [0, 150, 300]
-    assert one.databases() == {3: (7, dict(enumerate(values)))}
-    images = [h.database for h in one.received() if h.database]
-    assert [database.database_of(image).values for image in images] == [dict(enumerate(values))]
+    assert one.stores() == {3: (7, dict(enumerate(values)))}
+    images = [h.store for h in one.received() if h.store]
+    assert [store_text.store_of(image).values for image in images] == [dict(enumerate(values))]
 
 
 def test_chunks_of_two_applied_indexes_are_never_joined():
@@ -575,16 +575,16 @@ def test_chunks_of_two_applied_indexes_are_never_joined():
     request = one.read(3, 0, STALE).request
     one.datagram(node.status(one.id, request, old, 0, 120), 0)
     one.datagram(node.status(one.id, request, new, 120, 120, applied_index=8), 0)
-    assert one.databases() == {}
+    assert one.stores() == {}
     for offset in (0, 120):
         one.datagram(node.status(one.id, request, new, offset, 120, applied_index=8), 0)
-    assert one.databases() == {3: (8, dict(enumerate(new)))}
+    assert one.stores() == {3: (8, dict(enumerate(new)))}
 
 
-def test_a_database_with_a_wrong_digest_is_rejected():
+def test_a_store_with_a_wrong_digest_is_rejected():
     one, node = client(), FakeNode(3)
     answer(one, node, [1, 2, 3], digest=12345)
-    assert one.databases() == {}
+    assert one.stores() == {}
 
 
 def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart():

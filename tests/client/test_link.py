@@ -22,13 +22,13 @@ def cluster():
         yield one
 
 
-def test_leader_write_and_equal_databases(cluster):
+def test_leader_write_and_equal_stores(cluster):
     with cluster.link() as link:
         assert link.wait_leader(5) == 1
         command = link.set(4, 2, 34, 5)
         assert command.state == requests.DONE and command.log_index == 3
         same = [(3, {0: 0, 1: 0, 2: 34, 3: 0, 4: 0})] * 5
-        assert link.run(lambda: list(link.databases().values()) == same, 5)
+        assert link.run(lambda: list(link.stores().values()) == same, 5)
 
 
 def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):

@@ -130,10 +130,10 @@ async def main(cluster):
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: said, 2000) == [(1, "idle")]
     world.run(100)
-    count = world.databases()[1]["count"]
+    count = world.stores()[1]["count"]
     gc.collect()
     world.run(500)
-    assert world.databases()[1]["count"] == count and boots(world) == [1]
+    assert world.stores()[1]["count"] == count and boots(world) == [1]
 
 
 @pytest.mark.parametrize("busy", ["time.sleep(20)", "while True: pass"])

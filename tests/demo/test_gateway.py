@@ -23,11 +23,11 @@ def test_another_node_serves_when_one_loses_its_power(tmp_path):
             Link.to(demo.cluster) as link,
         ):
             person = MqttUser(broker, "demo")
-            person.until(lambda: person.last("database/lamp") == "0")
+            person.until(lambda: person.last("store/lamp") == "0")
             active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
             demo.world.kill(active)
             person.want("lamp", "1")
-            person.until(lambda: person.last("database/lamp") == "1")
+            person.until(lambda: person.last("store/lamp") == "1")
             assert "offline" not in person.told["online"]
     finally:
         broker.kill()

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
-from raftnow.host_ui.client.database import CHANGES
+from raftnow.host_ui.client.store_text import CHANGES
 from raftnow.host_ui.model.linearizable import Operation, OperationHistory, check
-from raftnow.raft.database import Database
+from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, NOT_AN_INTEGER, STALE
 
 CODES = {"committed": COMMITTED, "indeterminate": INDETERMINATE, "not-an-integer": NOT_AN_INTEGER}
@@ -68,7 +68,7 @@ GOOD = {
         10 20 a set 0 1 committed
         30 40 b read 0 stale 1/1 = 1
         50 60 b read 0 stale 1/2 = 0""",
-    "the whole database": """
+    "the whole store": """
         10 50 a set 0 1 committed
         10 50 a set 1 1 committed
         20 30 b read all = 0=1 1=0
@@ -212,19 +212,19 @@ def can_be(history):
             rest = [other for other in left if other is not operation]
             if any(precedes(other, operation) for other in rest):
                 continue
-            machine = Database()
+            machine = KeyValueStore()
             machine.restore(image)
             if fits(machine, operation) and goes_on(machine.snapshot(), rest):
                 return True
         return False
 
-    return goes_on(Database().snapshot(), [o for o in history.operations if o.code != BUSY])
+    return goes_on(KeyValueStore().snapshot(), [o for o in history.operations if o.code != BUSY])
 
 
 @st.composite
 def heard(draw):
     """(a history of a real state machine, the same with one answer or time changed)."""
-    history, machine = OperationHistory(), Database()
+    history, machine = OperationHistory(), KeyValueStore()
     key = draw(st.sampled_from((0, "a")))
     images = [machine.snapshot()]
     shown = 0
@@ -237,7 +237,7 @@ def heard(draw):
             operation = Operation(kind="read", value=machine.get(key), **common)
         elif kind == "stale":
             shown = draw(st.integers(shown, len(images) - 1))
-            older = Database()
+            older = KeyValueStore()
             older.restore(images[shown])
             common |= {"called_us": moment, "returned_us": moment, "level": STALE}
             operation = Operation(kind="read", value=older.get(key), **common)
@@ -287,7 +287,7 @@ def test_the_result_is_the_same_as_by_trying_all_orders(both):
 
 
 def long_history(seed, operations=4000, keys=10, kinds=("set", "set", "cas", "add", "read", "all")):
-    """20 clients that use a real database, each with one operation at a time."""
+    """20 clients that use a real store, each with one operation at a time."""
     rng = random.Random(seed)
     free_at = {"c%d" % client: rng.randrange(1000) for client in range(20)}
     asked = []
@@ -297,7 +297,7 @@ def long_history(seed, operations=4000, keys=10, kinds=("set", "set", "cas", "ad
         returned = called + rng.randrange(500, 20000)
         free_at[client] = returned + rng.randrange(1, 100)
         asked.append((rng.randint(called, returned), number, client, called, returned))
-    values = [Database().get(key) for key in range(keys)]
+    values = [KeyValueStore().get(key) for key in range(keys)]
     history = OperationHistory()
     for _, number, client, called, returned in sorted(asked):
         key, kind = rng.randrange(keys), rng.choice(kinds)

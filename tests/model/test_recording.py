@@ -66,7 +66,7 @@ def test_the_random_recording_has_everything(items):
     model = straight(items)
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
-    assert any(b.database for b in model.nodes.values())
+    assert any(b.store for b in model.nodes.values())
     assert len({item.reason for item in items if isinstance(item, ReceivedFrame)}) > 3
 
 
@@ -93,7 +93,7 @@ def test_a_recording_returns_what_was_heard(file, items):
         if isinstance(one, Note):
             assert one == other
             continue
-        for name in ("frame", "reason", "rssi", "mac", "ours", "database"):
+        for name in ("frame", "reason", "rssi", "mac", "ours", "store"):
             assert getattr(one, name) == getattr(other, name), name
         if one.message is not None:
             for name, *_ in (*HEADER_FIELDS[3:], *FIELDS[one.message.type]):
@@ -195,7 +195,7 @@ def test_watch_can_record(tmp_path):
         watch_lines(cluster.cluster, 1.5, out, path)
     history = load_history(path)
     assert history.model.leader() == 1 and len(history.model.nodes) == 5
-    assert all(node.database == dict.fromkeys(range(5), 0) for node in history.model.nodes.values())
+    assert all(node.store == dict.fromkeys(range(5), 0) for node in history.model.nodes.values())
     printed = [line.split(maxsplit=3)[-1] for line in out.getvalue().splitlines()]
     assert len(printed) == len(history.events) > 5
     for text, event in zip(printed, history.events, strict=True):

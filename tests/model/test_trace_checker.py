@@ -9,7 +9,7 @@ from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.trace_checker import TraceChecker
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -178,7 +178,7 @@ CASES = {
             appends(1, 2, 2, 2, commit=1),
         ],
     ),
-    "two databases": (
+    "two stores": (
         trace_checker.MACHINES,
         [applied(1, 3, 8, 5), applied(2, 3, 8, 6)],
         [applied(1, 3, 8, 5), applied(2, 3, 9, 6), applied(2, 3, 9, 6)],

@@ -6,7 +6,7 @@ Runs on CPython and on MicroPython.
 from raftnow.raft.acks import reply_if_due
 from raftnow.raft.auth import SecretRing
 from raftnow.raft.core import Raft
-from raftnow.raft.database import Database, delete_command, set_command
+from raftnow.raft.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft.membership import Configuration, change, change_role
 from raftnow.raft.message import (
     ACK,
@@ -43,9 +43,9 @@ def raises(error, function, *arguments):
 
 
 def holding(values, machine=None):
-    """`machine`, or a new Database, that holds nothing but `values`: {key: value}, or a list of
-    the values from key 0 on."""
-    machine = machine or Database()
+    """`machine`, or a new KeyValueStore, that holds nothing but `values`: {key: value}, or a list
+    of the values from key 0 on."""
+    machine = machine or KeyValueStore()
     values = values if isinstance(values, dict) else dict(enumerate(values))
     for key in machine.keys():
         machine.apply(delete_command(key))
@@ -80,7 +80,13 @@ class Member:
     def __init__(self, me, voters, durable=None, settings=None):
         self.durable = durable or {"term": 0, "vote": 0, "entries": [], "snapshot": None}
         self.raft = Raft(
-            me, 1, voters_of(voters), Database(), settings or Settings(), lambda n: (37 * me) % n, 1
+            me,
+            1,
+            voters_of(voters),
+            KeyValueStore(),
+            settings or Settings(),
+            lambda n: (37 * me) % n,
+            1,
         )
         kept = self.durable
         self.raft.restore(kept["term"], kept["vote"], kept["entries"], kept["snapshot"])

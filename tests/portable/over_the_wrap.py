@@ -6,7 +6,7 @@ tests/test_official.py runs it on the chip's interpreter, and lets it begin shor
 import time
 
 from raftnow.firmware.clock import Clock
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from tests.portable.network import LONG_MS, Network
 
 _WRITE_MS = 50

@@ -1,7 +1,7 @@
 """Who acknowledges, and what others learn from it (docs/protocol.md, acks in turn, and
 overheard)."""
 
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.membership import MEMBERS_MAX, Configuration
 from raftnow.raft.message import (
     ACK,

@@ -1,7 +1,7 @@
 """Entries for a candidate (docs/protocol.md): a node that rejects a short log sends what it
 lacks."""
 
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
 from tests.portable.network import LONG_MS, make_message, raises, voters_of, with_leader
 

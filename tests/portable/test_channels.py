@@ -3,7 +3,7 @@
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.channels import Channels
 from raftnow.raft.core import Raft
-from raftnow.raft.database import Database, set_command
+from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import ADMIN_REQUEST, ANNOUNCE, DISCOVER, LEARNER, NOBODY, VOTER
 from raftnow.raft.proposals import Proposals
@@ -22,7 +22,7 @@ class ChannelNode:
         self.kept = []
         self.said = 0
         first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])
-        self.raft = Raft(1, 1, first, Database(), Settings(), lambda n: 0)
+        self.raft = Raft(1, 1, first, KeyValueStore(), Settings(), lambda n: 0)
         self.proposals = Proposals(self.raft)
         self.codec = Codec(1, None, 1, 1, 1)
         self.channels = Channels(self.raft, self.proposals, self.codec, self, self.kept.append, 0)

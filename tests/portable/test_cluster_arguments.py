@@ -4,7 +4,7 @@ These fixed values also run on MicroPython, where bool is not an int and `struct
 silently. tests/test_cluster_arguments.py draws random ones on CPython."""
 
 from raftnow.firmware.cluster import Cluster
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import LEASE, LINEARIZABLE, STALE
 from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.test_cluster import CALL_MS, Nodes

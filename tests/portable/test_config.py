@@ -98,6 +98,6 @@ def test_a_voter_may_have_an_incarnation_and_a_chip():
     )
 
 
-def test_the_size_of_the_database_is_a_setting():
+def test_the_size_of_the_store_is_a_setting():
     assert Config(changed(bytes_max=100)).new_machine().bytes_max == 100
     raises(ConfigError, Config, changed(bytes_max=1 << 20))

@@ -1,7 +1,7 @@
 """Leader election (§5.2, §5.4.1; thesis 3.10, 4.2.3, 6.2, 9.6): one test a rule."""
 
 from raftnow.raft.core import Raft
-from raftnow.raft.database import Database, set_command
+from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.message import (
     CANDIDATE,
     FOLLOWER,
@@ -335,7 +335,9 @@ def test_nodes_wait_for_different_times():
     """§5.2, §9.3: else they would ask for votes together, again and again."""
     waits = set()
     for drawn in (0, 50, 99):
-        raft = Raft(1, 1, voters_of((1, 2)), Database(), Settings(), lambda n, at=drawn: at % n, 1)
+        raft = Raft(
+            1, 1, voters_of((1, 2)), KeyValueStore(), Settings(), lambda n, at=drawn: at % n, 1
+        )
         raft.start(0)
         waits.add(raft.election_at_ms)
     assert len(waits) == 3

@@ -2,7 +2,7 @@
 new epoch before."""
 
 from raftnow.collector.finder import Finder
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import COMMITTED, LEADER
 from tests.portable.testbed import SECRET, FakeRadio, Testbed
 

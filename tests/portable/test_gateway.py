@@ -5,7 +5,7 @@ from raftnow.firmware.config_values import ConfigError
 from raftnow.firmware.gateway.entities import identifier, key_of, level, typed
 from raftnow.firmware.gateway.gateway import ACTIVE, NO_ROUTER, REJECTED, Settings, read_status
 from raftnow.firmware.gateway.mqtt import MqttClient
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import raises
@@ -79,27 +79,27 @@ class House(Testbed):
         return self.broker.kept.get("raftnow/demo/" + topic)
 
     def want(self, key, text):
-        self.broker.want("raftnow/demo/database/%s/set" % key, text)
+        self.broker.want("raftnow/demo/store/%s/set" % key, text)
 
 
 def test_a_node_that_does_not_lead_serves():
     house = House()
     assert house.named() not in (0, house.leader().number)
-    house.until(lambda: house.told("database/4") == "0")
+    house.until(lambda: house.told("store/4") == "0")
     assert house.told("online") == "online"
     assert house.told("leader") == str(house.leader().number)
-    assert house.told("database/lamp") == "0", "a switch that nobody has used"
-    assert "homeassistant/switch/raftnow_demo/database_lamp/config" in house.broker.kept
+    assert house.told("store/lamp") == "0", "a switch that nobody has used"
+    assert "homeassistant/switch/raftnow_demo/store_lamp/config" in house.broker.kept
     house.want("lamp", "1")
-    house.until(lambda: house.told("database/lamp") == "1")
+    house.until(lambda: house.told("store/lamp") == "1")
     house.write(7)
-    house.until(lambda: house.told("database/0") == "7")
+    house.until(lambda: house.told("store/0") == "7")
 
 
 def test_a_change_that_is_said_at_most_once_counts_too():
     house = House()
-    house.broker.publish_to_client("raftnow/demo/database/1/set", "7")
-    house.until(lambda: house.told("database/1") == "7")
+    house.broker.publish_to_client("raftnow/demo/store/1/set", "7")
+    house.until(lambda: house.told("store/1") == "7")
     assert house.leader().driver.machine.values[1] == 7
 
 
@@ -112,7 +112,7 @@ def test_another_node_serves_when_one_dies_and_no_change_is_lost():
     house[first].off()
     house.broker.connection.close()
     assert house.until(lambda: house.is_online() and house.named() != first) < 3000
-    house.until(lambda: house.told("database/1") == "8")
+    house.until(lambda: house.told("store/1") == "8")
     results = [text for topic, text in house.broker.said if topic.endswith("/result")]
     assert [text.split(":")[0] for text in results][-8:] == ["1 to %d" % n for n in range(1, 9)]
     assert house.leader().raft.term == term
@@ -223,30 +223,30 @@ def test_a_router_that_restarts_moves_and_rejects():
         house.broker.rejection = 0
         house.broker.has_router = True
         house.want(1, str(wanted))
-        house.until(lambda: house.told("database/1") == str(wanted), 30_000)  # noqa: B023
+        house.until(lambda: house.told("store/1") == str(wanted), 30_000)  # noqa: B023
         assert house.leader().raft.term == term
         house.run(5000)
 
 
 def test_what_has_gone_goes_at_the_broker_too():
     house = House()
-    house.broker.kept["raftnow/demo/database/old"] = "3"
-    house.broker.kept["raftnow/demo/database/2"] = "on"
+    house.broker.kept["raftnow/demo/store/old"] = "3"
+    house.broker.kept["raftnow/demo/store/2"] = "on"
     house.broker.kept["raftnow/demo/node/9"] = "{}"
     house.broker.said.clear()
     house.kill(house.named())
-    house.until(lambda: house.told("database/old") is None and house.told("node/9") is None)
-    house.until(lambda: house.told("database/2") == "0")
+    house.until(lambda: house.told("store/old") is None and house.told("node/9") is None)
+    house.until(lambda: house.told("store/2") == "0")
     said = [topic for topic, text in house.broker.said if not text]
-    assert "homeassistant/number/raftnow_demo/database_old/config" in said
-    assert "homeassistant/switch/raftnow_demo/database_2/config" in said, "it is a number now"
+    assert "homeassistant/number/raftnow_demo/store_old/config" in said
+    assert "homeassistant/switch/raftnow_demo/store_2/config" in said, "it is a number now"
 
 
 def test_what_leaves_at_once_is_small():
     """A chip's Wi-Fi keeps it until it has arrived."""
     house = House(7)
     for number in range(50):
-        house.broker.kept["raftnow/demo/database/sensor %d" % number] = "told by another cluster"
+        house.broker.kept["raftnow/demo/store/sensor %d" % number] = "told by another cluster"
         house.broker.kept["raftnow/demo/node/%d" % (number + 90)] = "{}"
     house.kill(house.named())
     house.run(60_000)
@@ -288,7 +288,7 @@ def test_changes_that_have_waited_come_one_after_another():
     for value in range(1, 201):
         house.want(1, str(value))
     most = 0
-    while house.told("database/1") != "200":
+    while house.told("store/1") != "200":
         house.run(20)
         if house.broker.connection is not None:
             most = max(most, house.broker.in_hand())
@@ -297,10 +297,10 @@ def test_changes_that_have_waited_come_one_after_another():
 
 def test_a_home_assistant_that_starts_is_told_all():
     house = House()
-    house.until(lambda: house.told("database/lamp") == "0")
+    house.until(lambda: house.told("store/lamp") == "0")
     house.broker.kept.clear()
     house.broker.publish_to_client("homeassistant/status", "online")
-    house.until(lambda: house.told("database/lamp") and house.told("node/3"))
+    house.until(lambda: house.told("store/lamp") and house.told("node/3"))
 
 
 def test_what_nobody_can_mean_is_rejected_and_harms_nobody():
@@ -347,8 +347,8 @@ def test_settings_say_what_is_wrong():
 def test_a_key_is_set_while_nobody_looks():
     house = House()
     house.at_leader(lambda raft: raft.propose(set_command("door", "open")))
-    house.until(lambda: house.told("database/door") == "open")
-    assert "homeassistant/text/raftnow_demo/database_door/config" in house.broker.kept
+    house.until(lambda: house.told("store/door") == "open")
+    assert "homeassistant/text/raftnow_demo/store_door/config" in house.broker.kept
 
 
 def test_a_busy_node_that_seldom_has_its_turn():

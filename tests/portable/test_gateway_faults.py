@@ -4,7 +4,7 @@ from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_
 from raftnow.firmware.gateway.gateway import ACTIVE
 from raftnow.firmware.gateway.mqtt import WANTED_MAX
 from raftnow.raft import membership
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST
 from raftnow.tools.sim.memory_broker import is_legal_topic
 from tests.portable.test_gateway import House
@@ -36,12 +36,12 @@ def record_changes(house: House, key: int) -> list:
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
     house = House(5)
     house.want(1, "9")
-    house.until(lambda: house.told("database/1") == "9")
+    house.until(lambda: house.told("store/1") == "9")
     values = record_changes(house, 1)
     house.isolate(house.named())
     house.want(1, "1")
     house.want(1, "2")
-    house.until(lambda: house.told("database/1") == "2")
+    house.until(lambda: house.told("store/1") == "2")
     house.cut = set()
     house.run(5000)
     assert values == [1, 2]
@@ -50,13 +50,13 @@ def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
 def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
     house = House(proposal_ms=60_000)
     house.want(1, "9")
-    house.until(lambda: house.told("database/1") == "9")
+    house.until(lambda: house.told("store/1") == "9")
     values, first = record_changes(house, 1), house.named()
     house.drop = lambda message, to: message.type == FORWARD and message.src == first
     house.isolate(first)
     house.want(1, "1")
     house.want(1, "2")
-    house.until(lambda: house.told("database/1") == "2")
+    house.until(lambda: house.told("store/1") == "2")
     house.isolate(house.named())
     house.until(lambda: house.named() == first)
     house.drop = None
@@ -67,7 +67,7 @@ def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
 def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     house = House(proposal_ms=10_000)
     house.want(1, "9")
-    house.until(lambda: house.told("database/1") == "9")
+    house.until(lambda: house.told("store/1") == "9")
     values = record_changes(house, 1)
     command = set_command(1, 1)
     copies = []
@@ -97,7 +97,7 @@ def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
         house.want(1, str(value))
     house.run(1000)
     house.kill(house.named())
-    house.until(lambda: house.told("database/1") == "3")
+    house.until(lambda: house.told("store/1") == "3")
     house.run(1000)
     assert values == [1, 2, 3]
 
@@ -138,7 +138,7 @@ def run_with_random_faults(seed: int) -> int:
             failovers += 1
     house.cut, house.drop = set(), None
     house.want(1, str(sent + 1))
-    house.until(lambda: house.told("database/1") == str(sent + 1), 90_000)
+    house.until(lambda: house.told("store/1") == str(sent + 1), 90_000)
     house.run(3000)
     for values in applied.values():
         assert values == sorted(values) and values[-1] == sent + 1, (seed, values)
@@ -233,7 +233,7 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> House:
     finally:
         BrokerConnection.poll = turn
     house.want(2, "7")
-    house.until(lambda: house.told("database/2") == "7", 60_000)
+    house.until(lambda: house.told("store/2") == "7", 60_000)
     assert (house.leader().raft.term, house.named()) == (term, gateway)
     return house
 
@@ -241,7 +241,7 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> House:
 def test_flood_of_values_for_unknown_keys_is_bounded():
     def attack(house, connection, n):
         for part in range(4):
-            connection.deliver(0, 0, BASE + "database/%029d-%d" % (n, part), "x" * 120)
+            connection.deliver(0, 0, BASE + "store/%029d-%d" % (n, part), "x" * 120)
 
     check_bounded(attack, 3000)
 
@@ -263,7 +263,7 @@ def check_long_changes(name: str, text: str) -> None:
     def attack(house, connection, n):
         house.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
         house.broker.publish_to_client(
-            BASE + "database/%s/set" % (name if n else 1), text if n else "5"
+            BASE + "store/%s/set" % (name if n else 1), text if n else "5"
         )
 
     check_bounded(attack, 2000, 5000)
@@ -272,7 +272,7 @@ def check_long_changes(name: str, text: str) -> None:
 def test_results_for_a_broker_that_does_not_read_are_bounded():
     def attack(house, connection, n):
         connection.is_stalled = True
-        connection.deliver(0, 0, BASE + "database/1/set", "not a number")
+        connection.deliver(0, 0, BASE + "store/1/set", "not a number")
 
     check_bounded(attack, 4000)
 
@@ -302,7 +302,7 @@ def test_random_bytes_from_the_broker_only_end_the_connection():
 
 def test_messages_on_unexpected_topics_are_ignored():
     topics = "x", BASE + "x", BASE + "node/²", BASE + "node/0", BASE + "node/1/set"
-    topics += BASE + "database/1/get", BASE + "database/%", BASE + "database/%ff"
+    topics += BASE + "store/1/get", BASE + "store/%", BASE + "store/%ff"
     house = check_bounded(lambda house, to, n: house.broker.want(topics[n], "5"), 20 * len(topics))
     assert house.leader().values[1] == 0 and house.broker.unacknowledged() == 0
     assert house.told("leader") == str(house.leader().number)
@@ -329,7 +329,7 @@ def test_repeated_birth_messages_do_not_starve_any_key():
         house.broker.publish_to_client("homeassistant/status", "online")
         house.run(20)
     topics = [topic for topic, _ in house.broker.said]
-    assert [topics.count(BASE + "database/%d" % key) for key in range(40)[10:]] == [1] * 30
+    assert [topics.count(BASE + "store/%d" % key) for key in range(40)[10:]] == [1] * 30
 
 
 def test_key_that_changes_all_the_time_does_not_starve_the_others():
@@ -342,16 +342,16 @@ def test_key_that_changes_all_the_time_does_not_starve_the_others():
         for key in (0, 2, 3):
             house.leader().driver.replica.propose(set_command(key, value), lambda *result: None)
         house.run(20)
-    assert (house.told("database/1"), house.told("database/4")) == ("5", "5")
+    assert (house.told("store/1"), house.told("store/4")) == ("5", "5")
 
 
 def test_3000_retained_values_are_cleared_in_batches():
     house = House(5)
     for number in range(3000):
-        house.broker.kept[BASE + "database/junk %d" % number] = "1"
+        house.broker.kept[BASE + "store/junk %d" % number] = "1"
     house.kill(house.named())
     house.want(1, "7")
-    house.until(lambda: house.told("database/1") == "7", 30_000)
+    house.until(lambda: house.told("store/1") == "7", 30_000)
     house.run(3000)
     left = len([topic for topic in house.broker.kept if "/junk" in topic])
     assert 2900 < left < 3000 and house.broker.disconnects == []
@@ -374,7 +374,7 @@ def test_key_with_a_control_character_is_published_and_can_be_set():
     house = House()
     house.at_leader(lambda raft: raft.propose(set_command("a\x7f", 1)))
     house.want("a%7F", "2")
-    house.until(lambda: house.told("database/a%7F") == "2")
+    house.until(lambda: house.told("store/a%7F") == "2")
     assert house.broker.disconnects == []
 
 

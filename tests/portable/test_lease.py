@@ -3,7 +3,7 @@
 The leader's clock and the followers' are the table's, so every moment is exact to the millisecond.
 """
 
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.membership import change_role
 from raftnow.raft.message import (
     ACK,

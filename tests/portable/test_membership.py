@@ -2,7 +2,7 @@
 
 from raftnow.raft import member_timers, membership
 from raftnow.raft.core import Busy
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.membership import ChangePending, Configuration, change, change_role, decode
 from raftnow.raft.message import (
     ACK,

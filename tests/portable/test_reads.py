@@ -1,6 +1,6 @@
 """Linearizable reads (§8; thesis 6.4): what is read is never older than the question."""
 
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
     ACK,
     BUSY,

@@ -1,7 +1,7 @@
 """The numbers that all nodes share: channel, app and others (raft.sessions)."""
 
 from raftnow.raft.core import Busy
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.settings import Settings
 from tests.portable.network import raises, with_leader
 

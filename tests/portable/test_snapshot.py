@@ -1,7 +1,7 @@
 """Snapshots (§7): they keep the log short, and bring nodes up to date that are behind it."""
 
 from raftnow.raft.core import Busy
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import APPEND, COMMAND, SNAPSHOT, SNAPSHOT_ACK, SUCCESS
 from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings

@@ -7,7 +7,7 @@ from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.airtime import FAST
 from raftnow.firmware.storage.journal import Journal
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
     COMMITTED,
     EVERYONE,

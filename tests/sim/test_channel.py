@@ -8,7 +8,7 @@ import pytest
 from raftnow.collector.finder import Finder
 from raftnow.firmware.radio.neighbours import Neighbours, decode
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import ANNOUNCE, COMMITTED, DISCOVER, Message
 from raftnow.raft.wire import Codec
 from raftnow.tools.sim.world import CLUSTER, OUTSIDER, SECRET_HEX, World

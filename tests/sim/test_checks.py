@@ -13,7 +13,7 @@ from raftnow.firmware.driver import Driver
 from raftnow.firmware.membership.peers import Peers
 from raftnow.raft import acks, core, election, replication, sessions, snapshot
 from raftnow.raft.core import Raft
-from raftnow.raft.database import Database, set_command
+from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.log import Log
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (
@@ -247,14 +247,14 @@ def test_caught_a_snapshot_with_entries_that_are_not_committed(monkeypatch):
 
 @pytest.mark.slow
 def test_caught_a_snapshot_that_lacks_values(monkeypatch):
-    restore = Database.restore
+    restore = KeyValueStore.restore
 
     def forgetful(machine, image):
         restore(machine, image)
         machine.values[0] = 0
 
-    monkeypatch.setattr(Database, "restore", forgetful)
-    caught("database", small_logs, 3)
+    monkeypatch.setattr(KeyValueStore, "restore", forgetful)
+    caught("store", small_logs, 3)
 
 
 def test_caught_a_leader_that_changes_its_own_log(monkeypatch):
@@ -332,7 +332,7 @@ def test_caught_a_session_table_that_is_not_in_the_snapshot(monkeypatch):
     monkeypatch.setattr(
         Sessions, "restore", lambda table, image, state: table.machine.restore(state)
     )
-    caught("database", small_logs, 3)
+    caught("store", small_logs, 3)
 
 
 @pytest.mark.parametrize("named", (False, True), ids=("no entry", "its entry"))

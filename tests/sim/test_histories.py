@@ -1,6 +1,6 @@
 """The answers to all clients of the simulator are checked together."""
 
-from raftnow.raft.database import add_command, cas_command, delete_command, set_command
+from raftnow.raft.kvstore import add_command, cas_command, delete_command, set_command
 from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import settle

@@ -86,7 +86,7 @@ def test_80_by_24_letters_are_enough():
 
 
 def put(cluster, **values):
-    """Change the database to only these values, as a line is short."""
+    """Change the store to only these values, as a line is short."""
     with cluster.link() as link:
         for key in range(5):
             assert link.ask("delete", 1, key, (), 10).state == "committed"

@@ -4,7 +4,7 @@
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLabel, QToolTip
 
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import COMMAND
 from tests.demo_cluster import DemoCluster
 from tests.model.test_trace_checker import FrameSequence, appends, applied
@@ -36,7 +36,7 @@ def test_each_alarm_shows_both_sides_until_it_is_closed(window, qtbot, tmp_path)
     assert not window.player.live and not window.player.playing
     window.player.go_live()
     close.click()
-    assert "node 8 has database" in invariants.label.text()
+    assert "node 8 has store" in invariants.label.text()
     close.click()
     assert invariants.isHidden() and "broken: election safety" in invariants.summary.text()
     invariants.summary.click()
@@ -60,7 +60,7 @@ def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
         for _ in range(2):  # what came before the entries
             one.invariants.buttons["Close"].click()
         labels = [label for label in one.findChildren(QLabel) if "elsewhere" in label.text()]
-        texts = [label.text() for label in labels] + [one.database.item(5, 0).toolTip()]
+        texts = [label.text() for label in labels] + [one.store.item(5, 0).toolTip()]
         one.docks.show("events")
         qtbot.waitUntil(lambda: any("<img" in event.text for event in one.events.model.rows))
         row = ["<img" in event.text for event in one.events.model.rows].index(True)

@@ -38,7 +38,7 @@ def open_panels(window):
 def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluster, kept):
     one = open_window(cluster.port, cluster.secret, preferences=kept())
     qtbot.waitUntil(lambda: one.model.leader() == 1)
-    assert open_panels(one) == {"database"}
+    assert open_panels(one) == {"store"}
     one.docks.buttons[1].click()
     one.docks.show("events")
     one.docks.docks["events"].setFloating(True)
@@ -46,11 +46,11 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
         one.actions_by_name[name].trigger()
     one.close()
     again = open_window(cluster.port, cluster.secret, look=None, preferences=kept())
-    assert open_panels(again) == {"database", "nodes", "events"}
+    assert open_panels(again) == {"store", "nodes", "events"}
     assert again.docks.docks["events"].isFloating()
     assert theme.look == theme.LIGHT and again._percent == 110 and not again.topology.moving.beats
     again.actions_by_name["layout"].trigger()
-    assert open_panels(again) == {"database"}
+    assert open_panels(again) == {"store"}
 
 
 def test_damaged_preferences_are_ignored(open_window, cluster, kept):
@@ -58,7 +58,7 @@ def test_damaged_preferences_are_ignored(open_window, cluster, kept):
     with open(memory._settings.fileName(), "wb") as file:
         file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
     window = open_window(cluster.port, cluster.secret, preferences=kept())
-    assert open_panels(window) == {"database"} and window._percent == 100
+    assert open_panels(window) == {"store"} and window._percent == 100
 
 
 def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
@@ -126,12 +126,12 @@ def test_clicks_and_keys_choose_nodes_and_values(window, qtbot):
     qtbot.mouseClick(window.topology, LEFT, pos=window.topology._points[1].toPoint())
     assert window.topology.selected == 1
     assert "Node 1 is chosen" in window.topology.accessibleDescription()
-    window.database.cellClicked.emit(4, 2)
+    window.store.cellClicked.emit(4, 2)
     assert (window.topology.selected, window.form.key.text()) == (3, "4")
-    window.database.setFocus()
-    window.database.setCurrentCell(1, 0)
-    qtbot.keyClick(window.database, Qt.Key.Key_Right)
-    qtbot.keyClick(window.database, Qt.Key.Key_Return)
+    window.store.setFocus()
+    window.store.setCurrentCell(1, 0)
+    qtbot.keyClick(window.store, Qt.Key.Key_Right)
+    qtbot.keyClick(window.store, Qt.Key.Key_Return)
     assert (window.topology.selected, window.form.key.text()) == (2, "1") and window.player.live
     assert window.form.node.text() == "", "a click does not fill in the node"
 
@@ -176,7 +176,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(window, qtbot, panel):
                 wants = one.sizeHint()
                 assert one.width() >= wants.width() - 2, (one.text(), one.size(), wants)
                 assert one.height() >= wants.height() - 2, (one.text(), one.size(), wants)
-    for table in (window.database, window.nodes):
+    for table in (window.store, window.nodes):
         if table.isVisible():
             assert table.horizontalScrollBar().maximum() == 0
             assert table.verticalScrollBar().maximum() == 0
@@ -201,13 +201,13 @@ def test_open_panels_have_enough_space_and_tabs_take_turns(window, qtbot):
         qtbot.waitUntil(lambda name=name: name in seen())
         qtbot.wait(300)  # the panels get their sizes
         sizes = seen()
-        assert {"database", name} <= sizes.keys()
+        assert {"store", name} <= sizes.keys()
         assert all(one.width() >= 500 and one.height() >= 150 for one in sizes.values()), sizes
     assert "timeline" in seen() and "events" not in seen()
     buttons["events"].click()  # it is open, but behind another tab
     qtbot.waitUntil(lambda: "events" in seen() and "frames" not in seen())
     shown = lambda: {name for name, button in buttons.items() if button.isChecked()}  # noqa: E731
-    qtbot.waitUntil(lambda: shown() == {"database", "timeline", "events"})
+    qtbot.waitUntil(lambda: shown() == {"store", "timeline", "events"})
     buttons["events"].click()
     qtbot.waitUntil(window.docks.docks["events"].isHidden)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow.host_ui.viewer.tour import STEPS, Tour
-from raftnow.raft.database import set_command
+from raftnow.raft.kvstore import set_command
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.world import World
 
@@ -62,7 +62,7 @@ def test_every_step_comes_to_its_end(nodes):
         tour.next()
     assert tour.step is None and not tour.can_do()
     assert len(set(read)) == 3 * len(STEPS) and not any("None" in text for text in read)
-    assert len({tuple(values) for values in world.databases().values()}) == 1
+    assert len({tuple(values) for values in world.stores().values()}) == 1
 
 
 def test_a_leader_that_was_not_killed_need_not_come_back(world, recorder):

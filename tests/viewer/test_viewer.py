@@ -63,8 +63,8 @@ def window(open_window, cluster, qtbot):
 
 
 def column(window, column):
-    """{key: value} in one column of the table of databases."""
-    table = window.database
+    """{key: value} in one column of the table of stores."""
+    table = window.store
     heads = [table.verticalHeaderItem(row) for row in range(table.rowCount())]
     cells = [table.item(row, column) for row in range(table.rowCount())]
     return {h.text().strip(): c.text() for h, c in zip(heads, cells, strict=True) if h and c}
@@ -140,7 +140,7 @@ def test_the_form_explains_what_is_wrong(window, node, index, value, field, word
     assert getattr(window.form, field).property("wrong") and window.form.key.text() == index
 
 
-def test_names_strings_and_a_full_database(open_window, qtbot):
+def test_names_strings_and_a_full_store(open_window, qtbot):
     with DemoCluster(bytes_max=100, threaded=True) as cluster:
         one = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
@@ -150,7 +150,7 @@ def test_names_strings_and_a_full_database(open_window, qtbot):
         for node in range(5):
             qtbot.waitUntil(lambda b=node: column(one, b) == there)
         assert "not a number" in do(one, qtbot, "add", "lamp", 1)
-        assert "the database is full" in do(one, qtbot, "set", "third", "x" * 90)
+        assert "the store is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
         one.form.what.setCurrentText("set")
         for key, value, wrong, words in (
@@ -185,7 +185,7 @@ def test_roles_and_values_of_a_dead_node(window, qtbot, cluster):
     assert node_fact(window, 2, "role") == "♛ leader" and node_fact(window, 3, "term") == "2"
     do(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "≠ 0")
-    cell = window.database.item(0, 0)
+    cell = window.store.item(0, 0)
     assert cell.background().color().name() == theme.DARK.differs
     assert "has 9" in cell.toolTip()
     cluster.revive(1)

@@ -54,12 +54,12 @@ def committed(link, node, index, value):
 
 def wait_equal(link, demo, values):
     def equal():
-        databases = link.databases()
-        return all(n in databases and databases[n][1] == values for n in demo.cluster.nodes)
+        stores = link.stores()
+        return all(n in stores and stores[n][1] == values for n in demo.cluster.nodes)
 
     values = values if isinstance(values, dict) else dict(enumerate(values))
 
-    assert link.run(equal, WAIT_S), link.databases()
+    assert link.run(equal, WAIT_S), link.stores()
 
 
 def reset_values(link, demo, values):

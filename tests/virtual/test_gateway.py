@@ -27,17 +27,17 @@ def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
         Link.to(running.cluster) as link,
     ):
         person = MqttUser(broker, "served")
-        person.until(lambda: person.last("database/lamp") == "0")
+        person.until(lambda: person.last("store/lamp") == "0")
         assert person.last("online") == "online"
         person.want("lamp", "1")
-        person.until(lambda: person.last("database/lamp") == "1")
+        person.until(lambda: person.last("store/lamp") == "1")
         assert link.set(None, 2, 34, WAIT_S).state == "committed"
-        person.until(lambda: person.last("database/2") == "34")
+        person.until(lambda: person.last("store/2") == "34")
 
         active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
         running.kill(active)
         person.want("lamp", "0")
-        person.until(lambda: person.last("database/lamp") == "0")
+        person.until(lambda: person.last("store/lamp") == "0")
         assert "offline" not in person.told["online"]
         found = status.collect(running.cluster)
         assert found["gateway"]["active"] != active and found["gateway"]["since_s"] < WAIT_S
@@ -47,4 +47,4 @@ def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
         broker.start()
         person = MqttUser(broker, "served")
-        person.until(lambda: person.last("database/2") == "34")
+        person.until(lambda: person.last("store/2") == "34")

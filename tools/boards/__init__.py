@@ -23,7 +23,7 @@ A running cluster:
     patch.py        sends changed modules of the firmware by radio
     status.py       shows what is wrong, and what to do
     radio.py        shows how well the boards hear each other
-    backup.py       saves the database in a file, and restores it
+    backup.py       saves the store in a file, and restores it
     recovery.py     goes on with a few boards if most are gone
 """
 

@@ -1,4 +1,4 @@
-"""Saves the whole database in a text file, and restores it.
+"""Saves the whole store in a text file, and restores it.
 
     {"cluster": name, "taken": UTC, "applied_index": log index, "values": {key: value}}
 
@@ -8,20 +8,20 @@ A value is an integer or a string. People may edit a backup.
 import json
 import time
 
-from raftnow.host_ui.client.database import change_text, read_key
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.requests import DONE
-from raftnow.raft.database import delete_command, set_command
+from raftnow.host_ui.client.store_text import change_text, read_key
+from raftnow.raft.kvstore import delete_command, set_command
 from raftnow.tools.boards import BoardError
 
 READ_S = 10
-READS = 3  # if the database changes while we read it, we try again, at most so often
+READS = 3  # if the store changes while we read it, we try again, at most so often
 WRITE_S = 10
 ROUNDS = 5
 
 
 def take(link, cluster):
-    """Read the database of `cluster`; returns the dict of a backup. It has all changes that were
+    """Read the store of `cluster`; returns the dict of a backup. It has all changes that were
     acknowledged before. Raises LinkError, BoardError."""
     index, values = read(link)
     return {
@@ -45,7 +45,7 @@ def save(backup, path):
 
 
 def load(path):
-    """The database in the backup at `path`, as {key: value}. Raises BoardError."""
+    """The store in the backup at `path`, as {key: value}. Raises BoardError."""
     try:
         values = json.loads(read_text(path))["values"]
         values = {read_key(key): value for key, value in values.items()}
@@ -59,17 +59,17 @@ def load(path):
 
 
 def read(link):
-    """(applied index, newest database). Raises LinkError, BoardError."""
+    """(applied index, newest store). Raises LinkError, BoardError."""
     for _ in range(READS):
         reading = link.read(link.wait_leader(READ_S), READ_S)
         if reading.values is not None:
             return reading.applied_index, reading.values
-    text = "the database could not be read (%s): try again when it changes less often"
+    text = "the store could not be read (%s): try again when it changes less often"
     raise BoardError(text % reading.reason)
 
 
 def changes(present, wanted):
-    """The commands that turn the database `present` into `wanted`: [(text for a person, command)].
+    """The commands that turn the store `present` into `wanted`: [(text for a person, command)].
     Commands that need more space come last. Raises ValueError if a value is not possible."""
     done = [
         (change_text(key, value, None), delete_command(key))
@@ -87,7 +87,7 @@ def changes(present, wanted):
 
 
 def restore(link, wanted, on_progress):
-    """Change the cluster's database to `wanted`, by ordinary commands.
+    """Change the cluster's store to `wanted`, by ordinary commands.
 
     It changes only what is different, so it can be stopped and called again. `on_progress()` is
     called after each command. Raises BoardError, LinkError."""
@@ -102,4 +102,4 @@ def restore(link, wanted, on_progress):
                 on_progress()
             else:
                 why = command.text
-    raise BoardError("the database does not have all values of the backup: %s. Try again" % why)
+    raise BoardError("the store does not have all values of the backup: %s. Try again" % why)

@@ -85,7 +85,7 @@ def _wait_for(link, node, before, committed):
 
     def is_back():
         seen = link.client.nodes.get(node)
-        if seen is None or seen.database is None or seen.database[0] < committed:
+        if seen is None or seen.store is None or seen.store[0] < committed:
             return False
         return before is None or seen.boot > before
 

@@ -29,9 +29,7 @@ FIRST = {
 # its commands is used.
 SECTIONS = {
     "Try it without hardware": {"demo": "view", "lesson": "view", "play": "view"},
-    "Read and write": dict.fromkeys(
-        ("get", "set", "add", "delete", "backup", "restore"), "database"
-    ),
+    "Read and write": dict.fromkeys(("get", "set", "add", "delete", "backup", "restore"), "store"),
     "Watch a cluster": {
         "viewer": "view",
         "web": "web",

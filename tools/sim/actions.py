@@ -14,7 +14,7 @@ from typing import Any
 
 from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK, number_of
-from raftnow.host_ui.client.database import contents
+from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
 from raftnow.raft.message import APP_CHUNK, COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, STALE, Message
@@ -66,7 +66,7 @@ class Proposal:
 
 @dataclass(eq=False)
 class SimulatedRead:
-    """A read of the whole database and its result: `code` is None until the node has answered."""
+    """A read of the whole store and its result: `code` is None until the node has answered."""
 
     node: int
     boot: int
@@ -198,7 +198,7 @@ class Actions:
 
     @action("read A", "read A LEVEL")
     def read(self, me: int, level: int = LINEARIZABLE) -> SimulatedRead:
-        """The app on the node reads the database as of now. `by lease`: the leader's lease
+        """The app on the node reads the store as of now. `by lease`: the leader's lease
         proves that it is current. `as it is`: what the node has applied, which may be old."""
         node = self.nodes[me]
         reading = SimulatedRead(me, node.boots, level, self.now_us)

@@ -36,7 +36,7 @@ _COVERAGE_TIMER_RUNS = 1000  # from so many runs on, each timer must expire in o
 _LONG_EVERY = 40  # one seed in so many has the default settings, and outlasts every timer
 _SHORT_EVERY = 4  # one in so many has a short endurance phase
 _COVERAGE_NODES = 3  # nor with fewer nodes: they have hardly any conflicts and snapshots
-_CAPACITIES = {"bytes_max": 300}, {}  # a small database, which is often full, or a normal one
+_CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a normal one
 _DRIFTS_PPM = (100, 9000)  # two clocks may run apart by `drift_percent`, 2 by default
 _PROGRESS_S = 5
 _SHRINK = "make shrink SEED=%d NODES=%d SECONDS=%g > new.txt"

@@ -15,7 +15,7 @@ what clients, radio and flash add to it.
                            index while it runs
     durable before sent    a node sends no term, vote or entry that is not on its flash yet
     durable majority       a committed entry is on the flash of a majority of the voters
-    database               a node's database is the result of the committed entries up to there
+    store                  a node's store is the result of the committed entries up to there
     apps               a node runs only apps that the cluster has decided on
     durability             if a client was told COMMITTED, that entry is committed for ever
     exactly once           a command is applied at most once, and never after it was rejected
@@ -25,7 +25,7 @@ what clients, radio and flash add to it.
     presence               a node accepts a frame once, and only just after it was sent (rule 2)
     airtime                a node repeats the same frame at most 40 times a second, and recordings
                            cause few Hellos (tools.sim.endurance)
-    liveness               after the last fault there is a leader, and all databases become equal,
+    liveness               after the last fault there is a leader, and all stores become equal,
                            within a time limit
 
 The checks see all nodes at once, and trust none of them: they look at the frames that are sent, at
@@ -36,7 +36,7 @@ from binascii import crc32
 from collections import Counter
 
 from raftnow.firmware import metadata
-from raftnow.host_ui.client.database import contents
+from raftnow.host_ui.client.store_text import contents
 from raftnow.host_ui.model.trace_checker import spell
 from raftnow.raft import membership
 from raftnow.raft.message import (
@@ -127,7 +127,7 @@ class Checks(SafetyChecks):
         self._machine = config.new_machine()
         self._apply, self._machine.apply = self._machine.apply, self._execute
         self._sessions = Sessions(self._machine)
-        self._digests = [self._machine.digest()]  # of the database, by applied index
+        self._digests = [self._machine.digest()]  # of the store, by applied index
         self._tables = [crc32(self._sessions.snapshot())]  # of the sessions, by applied index
         self._configurations = [config.initial_configuration]
         self._apps = {0}  # apps that the cluster has decided on
@@ -326,7 +326,7 @@ class Checks(SafetyChecks):
         seen.applied_index = raft.applied_index
 
     def _compacted(self, node, log, seen):
-        """Check that a snapshot ends at a committed entry. The digest of the database shows whether
+        """Check that a snapshot ends at a committed entry. The digest of the store shows whether
         its contents are right."""
         base = log.base_index
         taken = node.raft.snapshot
@@ -363,7 +363,7 @@ class Checks(SafetyChecks):
             self.broken("membership", what, *facts)
         if crc32(node.raft.sessions.snapshot()) != self._tables[node.raft.applied_index]:
             what = "node %d has other sessions after entry %d than the committed entries make"
-            self.broken("database", what, node.id, node.raft.applied_index)
+            self.broken("store", what, node.id, node.raft.applied_index)
 
     def _configuration_at(self, index):
         return self._configurations[min(index, len(self._configurations) - 1)]
@@ -449,7 +449,7 @@ class Checks(SafetyChecks):
             if node.driver.machine.digest() != self._digests[raft.applied_index]:
                 what = "node %d has %s after entry %d: the committed entries give something else"
                 values = contents(node.driver.machine)
-                self.broken("database", what, node.id, values, raft.applied_index)
+                self.broken("store", what, node.id, values, raft.applied_index)
 
         if node.driver.apps.runs not in self._apps:
             what = "node %d runs app %d, which was never decided"

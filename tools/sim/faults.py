@@ -2,7 +2,7 @@
 
 Each run first chooses which kinds of faults it has, then how strong each is. So runs differ in
 kind, not only in detail (swarm testing). At the end everything is repaired, and the cluster must
-get a leader and equal databases."""
+get a leader and equal stores."""
 
 from functools import partial
 from random import Random
@@ -480,7 +480,7 @@ def flood(world, random: Random, ms: float, per_second: float) -> None:
 
 def settle(world):
     """Repair radio, flash and power of all nodes. Then there must be a leader, a write must
-    succeed, and all databases must become equal. Raises Violation."""
+    succeed, and all stores must become equal. Raises Violation."""
     world.repair()
 
     def quiet():

@@ -3,7 +3,7 @@
 The checks in tools.sim.checks look inside the nodes; this one sees only what clients see.
 """
 
-from raftnow.host_ui.client.database import parsed_command
+from raftnow.host_ui.client.store_text import parsed_command
 from raftnow.host_ui.model.linearizable import Operation, OperationHistory, check
 from raftnow.raft.message import COMMITTED, INDETERMINATE, REJECTED
 

@@ -147,12 +147,12 @@ class ScenarioOutput(ABC):
             for b in self.world.nodes.values()
         )
 
-    @form("database")
-    def database(self):
-        """Print the database of each node that has power: the values from key 0 on; `7=1` is
+    @form("store")
+    def store(self):
+        """Print the store of each node that has power: the values from key 0 on; `7=1` is
         key 7."""
-        databases = self.world.databases()
-        return _together((me, _listed(values)) for me, values in databases.items())
+        stores = self.world.stores()
+        return _together((me, _listed(values)) for me, values in stores.items())
 
     @form("frames", "frames WORDS")
     def frames(self, kinds=()):

@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass
 
 from raftnow.firmware.storage.journal import Journal
-from raftnow.raft.database import add_command, cas_command, set_command
+from raftnow.raft.kvstore import add_command, cas_command, set_command
 from raftnow.raft.message import (
     CANDIDATE,
     COMMAND,
@@ -265,7 +265,7 @@ class ScenarioRunner(ScenarioOutput):
     @form("propose A WORDS")
     def propose(self, me, words):
         """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: the app on node A
-        changes the database. `set 2 1..9` makes nine changes, one after another, and so does
+        changes the store. `set 2 1..9` makes nine changes, one after another, and so does
         `set 1..9 2`."""
         if len(words) < 2 or words[0] not in _CHANGES:
             raise CommandError("write 'propose A set KEY VALUE', or add, or cas")
@@ -295,7 +295,7 @@ class ScenarioRunner(ScenarioOutput):
     @form("settle")
     def settle(self):
         """Repair radio, flash and power of all nodes, and stop all clients. Then there must be a
-        leader, a write must succeed, and all databases must become equal."""
+        leader, a write must succeed, and all stores must become equal."""
         settle(self.world)
 
     @form("drop KIND FROM -> TO", "drop COUNT KIND FROM -> TO")

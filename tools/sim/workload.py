@@ -3,7 +3,7 @@
 Most of them have a value that no other has, so that each can be recognised where it is applied.
 """
 
-from raftnow.raft.database import (
+from raftnow.raft.kvstore import (
     KEY_MAX_BYTES,
     STRING_MAX_BYTES,
     add_command,
@@ -14,7 +14,7 @@ from raftnow.raft.database import (
 
 
 class Workload:
-    """Random commands for the Database `machine`. If that is small, they use few keys."""
+    """Random commands for the KeyValueStore `machine`. If that is small, they use few keys."""
 
     def __init__(self, machine):
         self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * KEY_MAX_BYTES]
@@ -37,10 +37,10 @@ class Workload:
         if kind < 0.95:
             return add_command(key, 0x7FFFFFFF - value)  # a second one overflows
         if kind < 0.99:
-            # fills the database
+            # fills the store
             return set_command(key, ("%d " % value * STRING_MAX_BYTES)[:STRING_MAX_BYTES])
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
     def sure_command(self, value):
-        """A command that is never rejected, whatever the database holds."""
+        """A command that is never rejected, whatever the store holds."""
         return delete_command("nothing %d" % value)

@@ -19,7 +19,7 @@ from struct import pack
 from typing import Any
 
 from raftnow.firmware.storage.base import JournalDamaged
-from raftnow.host_ui.client.database import contents
+from raftnow.host_ui.client.store_text import contents
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.actions import Actions
@@ -173,8 +173,8 @@ class World(Actions):
         leading = [b for b in self.alive() if b.raft.role == LEADER]
         return max(leading, key=lambda b: b.raft.term).id if leading else None
 
-    def databases(self) -> dict[int, Any]:
-        """{id: the node's database} of the nodes that have power."""
+    def stores(self) -> dict[int, Any]:
+        """{id: the node's store} of the nodes that have power."""
         return {node.id: contents(node.running.machine) for node in self.alive()}
 
     def touch(self, me: int, change: Callable):

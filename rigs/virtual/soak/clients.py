@@ -1,4 +1,4 @@
-"""Clients that read and change the database, and record all answers.
+"""Clients that read and change the store, and record all answers.
 
 There are several links, each with several clients, so that requests overlap. Nothing here waits:
 the main loop calls `step` again and again."""
@@ -9,7 +9,7 @@ from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
 from raftnow.host_ui.model.linearizable import Operation, OperationHistory
-from raftnow.raft.database import Database
+from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 
 KEYS = [*range(6), *"abcdef"]
@@ -31,7 +31,7 @@ class Notes:
 
     def __init__(self):
         self.history = OperationHistory()
-        self.seen = Database().values  # key -> the last value that any client has seen
+        self.seen = KeyValueStore().values  # key -> the last value that any client has seen
         self._value = 0
         self._boots = {}  # (node, incarnation, epoch) -> its number in the history
 
@@ -53,7 +53,7 @@ class Notes:
         self._note(client, kind, called_us, None if code == INDETERMINATE else now_us(), **told)
 
     def read(self, client, called_us, reading):
-        """Record a read of the database by `client`."""
+        """Record a read of the store by `client`."""
         if reading.values is None:
             return  # no node answered, so there is nothing to check
         told = {}

@@ -21,7 +21,7 @@ NODES = 5
 LINKS = 3
 CLIENTS_A_LINK = 3
 HISTORY = DATA / "soak" / "history.txt"
-SETTLE_S = 60  # for a leader, all voters, a write and equal databases after the last fault
+SETTLE_S = 60  # for a leader, all voters, a write and equal stores after the last fault
 DRAIN_S = 30  # after the last fault, clients get their last answers within this time
 STEP_S = 0.01
 # Writing and erasing flash takes some time, so that the power is also cut meanwhile. But it is
@@ -136,7 +136,7 @@ class _Soak:
 
     def settle(self):
         """Everything is repaired. Now all voters must be back, a write must succeed, and all
-        databases must be equal. Returns what is wrong, in sentences."""
+        stores must be equal. Returns what is wrong, in sentences."""
         wrong = [
             "nodes %s all led in term %d" % (sorted(leaders), term)
             for term, leaders in self.leaders.items()
@@ -148,7 +148,7 @@ class _Soak:
         for demand, failure in (
             (self._all_vote, "not all nodes vote again"),
             (self._write, "no write is committed"),
-            (self._equal, "the nodes have different databases"),
+            (self._equal, "the nodes have different stores"),
         ):
             try:
                 while not demand():
@@ -175,12 +175,12 @@ class _Soak:
         return command.state == DONE
 
     def _equal(self):
-        """Read the database of each node, and the newest one through each node."""
-        databases = []
+        """Read the store of each node, and the newest one through each node."""
+        stores = []
         for node in self._nodes:
             for level in (LINEARIZABLE, STALE):
                 called_us = now_us()
                 reading = self._watch.read(node, 5, level)
                 self.notes.read("final", called_us, reading)
-                databases.append(reading.values)
-        return None not in databases and all(values == databases[0] for values in databases)
+                stores.append(reading.values)
+        return None not in stores and all(values == stores[0] for values in stores)

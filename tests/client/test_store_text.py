@@ -1,10 +1,10 @@
-"""The database as text: commands in words, and what a person types."""
+"""The store as text: commands in words, and what a person types."""
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnow.host_ui.client.database import (
+from raftnow.host_ui.client.store_text import (
     CHANGES,
     change_text,
     command_text,
@@ -15,7 +15,7 @@ from raftnow.host_ui.client.database import (
     read_values,
     value_text,
 )
-from raftnow.raft.database import add_command, check_key, set_command
+from raftnow.raft.kvstore import add_command, check_key, set_command
 from raftnow.raft.message import COMMAND, NOOP, SESSION_COMMAND
 from raftnow.raft.sessions import commands_entry, metadata_fence
 

@@ -1,14 +1,14 @@
-"""The database (raft/database.py) for people: keys, values and commands as text."""
+"""The store (raft/kvstore.py) for people: keys, values and commands as text."""
 
 import json
 import re
 
 from raftnow.firmware.gateway.entities import typed
 from raftnow.host_ui.client.printing import printable
-from raftnow.raft.database import (
+from raftnow.raft.kvstore import (
     ADD,
     CAS,
-    Database,
+    KeyValueStore,
     add_command,
     cas_command,
     delete_command,
@@ -36,16 +36,16 @@ _NOTHING = "nothing"
 # The contents.
 
 
-def database_of(image: bytes) -> Database:
-    """The database of the snapshot `image`, of any size. Raises ValueError."""
-    database = Database(0xFFFF)
-    database.restore(image)
-    return database
+def store_of(image: bytes) -> KeyValueStore:
+    """The store of the snapshot `image`, of any size. Raises ValueError."""
+    store = KeyValueStore(0xFFFF)
+    store.restore(image)
+    return store
 
 
-def contents(database: Database) -> dict[Key, Value]:
+def contents(store: KeyValueStore) -> dict[Key, Value]:
     """{key: value}, in order: first the keys with a number, then those with a name."""
-    return {key: database.values[key] for key in database.keys()}
+    return {key: store.values[key] for key in store.keys()}
 
 
 # Commands.

@@ -1,10 +1,10 @@
-"""The database: every operation, every rejection, and the same bytes on both interpreters."""
+"""The store: every operation, every rejection, and the same bytes on both interpreters."""
 
-from raftnow.raft.database import (
+from raftnow.raft.kvstore import (
     BYTES_MAX,
     KEY_MAX_BYTES,
     STRING_MAX_BYTES,
-    Database,
+    KeyValueStore,
     add_command,
     cas_command,
     delete_command,
@@ -36,7 +36,7 @@ NOT_UTF8 = (
 
 
 def test_a_new_one_has_five_keys():
-    machine = Database()
+    machine = KeyValueStore()
     assert machine.values == {0: 0, 1: 0, 2: 0, 3: 0, 4: 0} and machine.keys() == [0, 1, 2, 3, 4]
     assert machine.get(5) is None is machine.get("lamp")
 
@@ -44,18 +44,18 @@ def test_a_new_one_has_five_keys():
 def test_numbers_and_names_hold_integers_and_strings():
     for key in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * KEY_MAX_BYTES):
         for value in (0, -1, LOWEST, HIGHEST, 1 << 30, "", "on", "34", "für 10 €", "\U0001f4a1"):
-            machine = Database()
+            machine = KeyValueStore()
             assert machine.apply(set_command(key, "before")) == COMMITTED
             assert machine.apply(set_command(key, value)) == COMMITTED
             assert machine.get(key) == value and type(machine.get(key)) is type(value)
-            copy = Database()
+            copy = KeyValueStore()
             copy.restore(machine.snapshot())
             assert copy.values == machine.values and copy.digest() == machine.digest()
     assert holding({"b": 1, 10: 2, "a": 3, 9: 4, "ab": 5}).keys() == [9, 10, "a", "ab", "b"]
 
 
 def test_whatever_changes_is_told():
-    machine = Database()
+    machine = KeyValueStore()
     told = []
     machine.changed = lambda key, value: told.append((key, value))
     for command in (set_command("lamp", "on"), set_command("lamp", "on"), add_command(2, 2)):
@@ -106,7 +106,7 @@ def test_what_does_not_fit_is_rejected_with_a_sentence():
     assert "delete" in str(raises(ValueError, set_command, "k", None))
     raises(ValueError, add_command, "k", "1")
     raises(ValueError, delete_command, "")
-    raises(ValueError, Database().get, "7")
+    raises(ValueError, KeyValueStore().get, "7")
     half = chr(0xD800)
     assert "utf-8" in str(raises(ValueError, set_command, half, 1))
     assert "utf-8" in str(raises(ValueError, set_command, "k", half))
@@ -173,7 +173,7 @@ def test_there_is_space_for_500_numbers_or_264_names():
 
 def test_snapshot_and_digest_do_not_know_the_order():
     pairs = [("name%d" % (i * 7 % 50), i) for i in range(50)] + [(i, str(i)) for i in range(9)]
-    one, two = Database(), holding({"gone": 1})
+    one, two = KeyValueStore(), holding({"gone": 1})
     for key, value in pairs:
         one.apply(set_command(key, value))
     for key, value in reversed(pairs):
@@ -203,9 +203,9 @@ def test_a_bad_snapshot_changes_nothing():
         bad.append(bytes([len(wrong)]) + wrong + b"\x00")
     for image in bad:
         raises(ValueError, machine.restore, image)
-    small = Database(len(good) - 1)
+    small = KeyValueStore(len(good) - 1)
     assert "room" in str(raises(ValueError, small.restore, good))
     assert machine.values == {"k": 1} and small.get("a") is None
-    small = Database(len(good))
+    small = KeyValueStore(len(good))
     small.restore(good)
     assert small.apply(set_command("x", "")) == FULL, "the limit counts from what was restored"

@@ -1,4 +1,4 @@
-"""Commands that read and change the database."""
+"""Commands that read and change the store."""
 
 import json
 import sys
@@ -7,8 +7,8 @@ from typing import Annotated
 import typer
 
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.host_ui.client.database import key_text, read_key, read_values, value_text
 from raftnow.host_ui.client.printing import echo, printable
+from raftnow.host_ui.client.store_text import key_text, read_key, read_values, value_text
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import backup as backups
 from raftnow.tools.boards import table
@@ -45,14 +45,14 @@ def get(
             if node:
                 link.wait_leader(ANSWER_S)
                 reading = link.read(node, ANSWER_S)
-                database = reading.values_as(dict)
-                if database is None:
+                store = reading.values_as(dict)
+                if store is None:
                     fail(reading.reason)
-                held = {node: (reading.applied_index, database)}
+                held = {node: (reading.applied_index, store)}
             else:
                 node_ids = set(Cluster.load(cluster).nodes)
-                link.run(lambda: node_ids <= set(link.databases()), ANSWER_S / 2)
-                held = link.databases()
+                link.run(lambda: node_ids <= set(link.stores()), ANSWER_S / 2)
+                held = link.stores()
                 if not held:
                     fail(link.diagnosis() or "no node answers: 'raftnow status' says what to do")
         except ValueError as error:
@@ -113,10 +113,10 @@ def change(cluster, what, key, *texts):
             values = []
             if texts:  # the present value decides whether they are integers or strings
                 reading = link.read(link.wait_leader(ANSWER_S), ANSWER_S, STALE)
-                database = reading.values_as(dict)
-                if database is None:
+                store = reading.values_as(dict)
+                if store is None:
                     fail(reading.reason)
-                values = read_values(what, database.get(key), *texts)
+                values = read_values(what, store.get(key), *texts)
             command = link.ask(what, None, key, values, ANSWER_S)
         except ValueError as error:
             fail(error)
@@ -156,7 +156,7 @@ def restore(
     with connect(cluster) as link:
         changes = backups.changes(backups.read(link)[1], wanted)
         if not changes:
-            progress("nothing to restore: the database has these values already")
+            progress("nothing to restore: the store has these values already")
             return
         for text, _ in changes[:SHOWN]:
             progress(text)
@@ -165,4 +165,4 @@ def restore(
         ConsoleReporter(yes).confirm("Make these changes?")
         with typer.progressbar(length=len(changes), file=sys.stderr) as bar:
             backups.restore(link, wanted, lambda: bar.update(1))
-    progress("restored: the database has the values of the backup")
+    progress("restored: the store has the values of the backup")

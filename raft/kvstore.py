@@ -1,4 +1,4 @@
-"""The database that the nodes share: keys, each with a value.
+"""The key-value store that the nodes share: keys, each with a value.
 
 A key is an integer (0..65535) or a string. Its value is a string, or an integer of 32 bits signed.
 
@@ -170,7 +170,7 @@ def parse(command: bytes) -> tuple | None:
     return op, key, expected, value, end
 
 
-class Database:
+class KeyValueStore:
     """`values`: {key: value}. At first, the keys 0 to 4 hold 0. A snapshot has at most
     `bytes_max` bytes (up to 65535), which must be the same on all nodes: they have to reject the
     same commands.
@@ -232,7 +232,7 @@ class Database:
         if size > self.bytes_max:
             return FULL
         self._size = size
-        # A sum, so that a change takes the same time in a full database.
+        # A sum, so that a change takes the same time in a full store.
         self._digest = self._digest + crc32(after) - crc32(before) & _DIGEST_MAX
         if value is None:
             del self.values[key]
@@ -256,7 +256,7 @@ class Database:
         Raises ValueError, and changes nothing, if it is damaged or too large.
         """
         if len(image) > self.bytes_max:
-            text = "a snapshot of %d bytes, and the database has space for %d"
+            text = "a snapshot of %d bytes, and the store has space for %d"
             raise ValueError(text % (len(image), self.bytes_max))
         values = {}
         digest = at = 0
@@ -268,7 +268,7 @@ class Database:
             # In ascending order, so that no key comes twice.
             order = isinstance(key, str), key
             if key is None or value is None or order <= last:
-                raise ValueError("not the snapshot of a database: wrong at byte %d" % begin)
+                raise ValueError("not the snapshot of a store: wrong at byte %d" % begin)
             last = order
             values[key] = value
             digest = digest + crc32(image[begin:at]) & _DIGEST_MAX
