@@ -21,7 +21,7 @@ class Replica:
 
     Args:
         raft: The core. Between two steps, only read this attribute: see `for_update`.
-        machine: The core's state machine.
+        state_machine: The core's state machine.
         now_ms: Returns the node's time, in milliseconds that never wrap.
         wake: Makes the driver's next step run the core and the timers.
 
@@ -30,10 +30,10 @@ class Replica:
     """
 
     def __init__(
-        self, raft: Raft, machine, now_ms: Callable[[], int], wake: Callable[[], None]
+        self, raft: Raft, state_machine, now_ms: Callable[[], int], wake: Callable[[], None]
     ) -> None:
         self.raft = raft
-        self.machine = machine
+        self.state_machine = state_machine
         self.now_ms = now_ms
         self.proposals = Proposals(raft)
         self.reads = Reads(raft)

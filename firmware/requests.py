@@ -146,5 +146,5 @@ class Requests:
 
             image = patches.status()
         else:
-            image = self._replica.machine.snapshot()
+            image = self._replica.state_machine.snapshot()
         self._status.send(dst, request, part, image, offset, now_ms)

@@ -88,7 +88,7 @@ def member(config):
         config,
         radio=faults or radio,
         journal=Journal(RingStorage(partition)),
-        machine=config.new_machine(),
+        state_machine=config.new_state_machine(),
         identity=identity,
         files=Files(),
         clock_ms=supervisor.clock.now_ms,

@@ -11,7 +11,7 @@ class Status:
     def __init__(self, replica: Replica, free_heap) -> None:
         self._replica = replica
         self._free_heap = free_heap
-        self._digest = replica.machine.digest()
+        self._digest = replica.state_machine.digest()
         self._digest_index = 0
 
     def heap_units(self) -> int:
@@ -23,7 +23,7 @@ class Status:
         replica = self._replica
         if self._digest_index != replica.raft.applied_index:
             self._digest_index = replica.raft.applied_index
-            self._digest = replica.machine.digest()
+            self._digest = replica.state_machine.digest()
         return self._digest
 
     def uptime_s(self, now_ms: int) -> int:

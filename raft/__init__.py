@@ -30,6 +30,6 @@ virtual boards, in the simulator and in the tests. `raft.core` says what a drive
 ...             node.saved()  # a real driver first writes to its Storage
 ...         node.send(lambda outgoing: broadcast(node, outgoing))
 ...         node.apply(lambda index, entry, result: None)
->>> [node.machine.get("lamp") for node in nodes]
+>>> [node.state_machine.get("lamp") for node in nodes]
 [1, 1, 1]
 """

@@ -128,10 +128,10 @@ class _Session:
 
 
 class Sessions:
-    """The table of sessions. It applies all entries to `machine`, the state machine."""
+    """The table of sessions. It applies all entries to `state_machine`."""
 
-    def __init__(self, machine: "StateMachine") -> None:
-        self.machine = machine
+    def __init__(self, state_machine: "StateMachine") -> None:
+        self.state_machine = state_machine
         self._open: list[_Session] = []  # the longest open first
         self.shared: tuple[int, ...] = (0, 0, 0, 0, 0)
 
@@ -141,7 +141,7 @@ class Sessions:
         A repeat returns the result of the first copy. NO_SESSION: the command was not applied.
         """
         if kind == COMMAND:
-            return self.machine.apply(data)
+            return self.state_machine.apply(data)
         if kind == OPEN_SESSION:
             return self._begin(index, data)
         if kind == SHARED and len(data) == _SHARED_SIZE:
@@ -171,7 +171,7 @@ class Sessions:
             at = begin + data[at]
             code, _ = session.result(sequence)
             if code == 0:
-                code = FENCED if is_fenced else self.machine.apply(data[begin:at])
+                code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
                 pack_into("<BI", session.results, sequence % WINDOW * _RESULT, code, index)
             sequence += 1
         return code
@@ -251,6 +251,6 @@ class Sessions:
                 ]
             found.append(session)
             at = end
-        self.machine.restore(state)
+        self.state_machine.restore(state)
         self.shared = unpack_from("<5I", image)
         self._open = found

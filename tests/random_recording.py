@@ -46,7 +46,7 @@ class RandomRecording:
         self._leader = 1
         self._log = [(1, NOOP, b"")]
         self._sent = 0
-        self._machine = KeyValueStore()
+        self._store = KeyValueStore()
         self.now_ms = 5000
 
     def items(self, count):
@@ -90,11 +90,11 @@ class RandomRecording:
         kind = rng.pick((ACK, ACK, ACK, STATUS, VOTE))
         if kind == VOTE:
             return self._says(node, VOTE, self._leader, flags=GRANTED)
-        make_message = {"applied_index": self._sent, "digest": self._machine.digest()}
+        make_message = {"applied_index": self._sent, "digest": self._store.digest()}
         if kind == ACK:
             return self._says(node, ACK, flags=SUCCESS, index=self._sent, heap=9, **make_message)
         heard = self._says(node, STATUS, commit_index=self._sent, role=FOLLOWER, **make_message)
-        heard.store = self._machine.snapshot()
+        heard.store = self._store.snapshot()
         return heard
 
     def _append(self, node):
@@ -104,7 +104,7 @@ class RandomRecording:
         self._log.append((self._term, COMMAND, command))
         prev = self._sent
         if prev:
-            self._machine.apply(self._log[prev][2])
+            self._store.apply(self._log[prev][2])
         self._sent += 1
         header = {"prev_index": prev, "prev_term": self._log[prev - 1][0] if prev else 0}
         entries = [self._log[prev]]

@@ -24,7 +24,7 @@ SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
 SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
 SLOW |= {"peers", "snapshot"}
 # These need files or sockets, which are missing there.
-FILES = {"gateway", "gateway_faults", "crashes", "own_machine"}
+FILES = {"gateway", "gateway_faults", "crashes", "custom_state_machine"}
 
 # The modules of the simulator that these tests import.
 STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]
@@ -118,7 +118,7 @@ from raftnow.firmware.apps.runner import Run
 
 class Driver:
     raft = None
-    machine = type("StateMachine", (), {})()
+    state_machine = type("StateMachine", (), {})()
 
 BoardPlatform.open(None, Run(Driver, None))
 for module in ("machine", "umachine"):

@@ -313,14 +313,14 @@ COMMANDS = {
 
 @given(st.sampled_from(sorted(COMMANDS, key=str)), st.data())
 @SMALL
-def test_a_state_machine_survives_every_command_and_image(machine, data):
-    one, other = machine(), machine()
-    known = st.sampled_from(COMMANDS[machine])
+def test_a_state_machine_survives_every_command_and_image(state_machine, data):
+    one, other = state_machine(), state_machine()
+    known = st.sampled_from(COMMANDS[state_machine])
     for command in data.draw(st.lists(nearly(known), max_size=9)):
         before = one.snapshot()
         code = one.apply(command)
         assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
-    machine().restore(one.snapshot())  # whatever was applied, a node can start again
+    state_machine().restore(one.snapshot())  # whatever was applied, a node can start again
     image = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()
     try:

@@ -106,7 +106,7 @@ class BrokerConnection:
 
     def _value(self, key):
         """The value of `key`. A switch that nobody has used is off."""
-        value = self._replica.machine.values.get(key)
+        value = self._replica.state_machine.values.get(key)
         if value is None and self._entities.get(key, {}).get("component") == "switch":
             return 0
         return value
@@ -119,7 +119,7 @@ class BrokerConnection:
             return False
         told = self._published
         position = 0
-        for keys in (self._replica.machine.values, self._entities, told):
+        for keys in (self._replica.state_machine.values, self._entities, told):
             for key in keys:
                 position += 1
                 if position <= self._position:
@@ -335,7 +335,7 @@ class BrokerConnection:
             if not text:
                 raise ValueError("there is no text")
             key = key_of(name)
-            command = set_command(key, typed(self._replica.machine.values.get(key), text))
+            command = set_command(key, typed(self._replica.state_machine.values.get(key), text))
         except ValueError as error:
             self._finish(str(error))
             return

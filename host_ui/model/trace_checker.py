@@ -23,10 +23,10 @@ from raftnow.host_ui.model.alarms import (
     COMPLETENESS,
     DURABILITY,
     ELECTION,
-    MACHINES,
     MATCHING,
     MONOTONY,
     READS,
+    STATE_MACHINE_SAFETY,
     VOTES,
     Alarm,
     Claim,
@@ -276,7 +276,7 @@ class TraceChecker:
             _bound(self.committed)
         elif known[0] != entry_term:
             one = Claim(_commit_text(index, known[0]), known[2])
-            self._clash(MACHINES, one, Claim(_commit_text(index, entry_term), source))
+            self._clash(STATE_MACHINE_SAFETY, one, Claim(_commit_text(index, entry_term), source))
             return
         elif term < known[1]:
             self.committed[index] = (entry_term, term, source)
@@ -294,7 +294,7 @@ class TraceChecker:
         def text(digest):
             return "has store %08x after entry %d" % (digest, index)
 
-        self._claim(MACHINES, self.states, index, digest, source, text)
+        self._claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, text)
 
     def _confirm(self, index, source):
         if self.confirmed is None or index > self.confirmed[0]:

@@ -36,28 +36,28 @@ VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
 
 def test_a_full_store_is_turned_into_another():
     """There is no space for both, so old values must be deleted first."""
-    machine = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
-    for text, command in backup.changes(dict(machine.values), VALUES):
-        assert machine.apply(command) == COMMITTED, text
-    assert machine.values == VALUES and backup.changes(VALUES, VALUES) == []
+    store = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
+    for text, command in backup.changes(dict(store.values), VALUES):
+        assert store.apply(command) == COMMITTED, text
+    assert store.values == VALUES and backup.changes(VALUES, VALUES) == []
 
 
 class Wire:
     """A link to one node, which breaks after so many commands."""
 
     def __init__(self, values, commands=0):
-        self.machine = holding(values)
+        self.store = holding(values)
         self.commands = commands
 
     @property
     def values(self):
-        return dict(self.machine.values)
+        return dict(self.store.values)
 
     def change(self, node, data, timeout_s):
         if not self.commands:
             raise LinkError("the cable was pulled")
         self.commands -= 1
-        assert self.machine.apply(data) == COMMITTED
+        assert self.store.apply(data) == COMMITTED
         return client_requests.Command(0, 1, 0, "", data, state=client_requests.DONE)
 
 

@@ -72,9 +72,9 @@ class FakeNode:
         return self.says(HELLO, one.id, data=echo(heard, asks), **fields)
 
     def status(self, to, request, values, offset=0, size=None, **fields):
-        machine = holding(values)
-        image = machine.snapshot()
-        given = {"applied_index": 7, "digest": machine.digest(), **fields}
+        store = holding(values)
+        image = store.snapshot()
+        given = {"applied_index": 7, "digest": store.digest(), **fields}
         end = len(image) if size is None else offset + size
         return self.says(
             STATUS,

@@ -183,15 +183,15 @@ VALUES = st.sampled_from((0, 1, "x", None))
 NEAR_MAX = (1 << 31) - 2
 
 
-def applied(machine, operation):
-    """The code with which `machine` answers a change."""
-    return machine.apply(CHANGES[operation.kind](operation.key, *operation.arguments))
+def applied(store, operation):
+    """The code with which `store` answers a change."""
+    return store.apply(CHANGES[operation.kind](operation.key, *operation.arguments))
 
 
-def fits(machine, operation):
-    """True if `machine` gives the same answer; it has applied the operation then."""
-    code = COMMITTED if operation.kind == "read" else applied(machine, operation)
-    is_right = operation.kind != "read" or machine.get(operation.key) == operation.value
+def fits(store, operation):
+    """True if `store` gives the same answer; it has applied the operation then."""
+    code = COMMITTED if operation.kind == "read" else applied(store, operation)
+    is_right = operation.kind != "read" or store.get(operation.key) == operation.value
     return operation.code == INDETERMINATE or code == operation.code and is_right
 
 
@@ -212,9 +212,9 @@ def can_be(history):
             rest = [other for other in left if other is not operation]
             if any(precedes(other, operation) for other in rest):
                 continue
-            machine = KeyValueStore()
-            machine.restore(image)
-            if fits(machine, operation) and goes_on(machine.snapshot(), rest):
+            store = KeyValueStore()
+            store.restore(image)
+            if fits(store, operation) and goes_on(store.snapshot(), rest):
                 return True
         return False
 
@@ -224,9 +224,9 @@ def can_be(history):
 @st.composite
 def heard(draw):
     """(a history of a real state machine, the same with one answer or time changed)."""
-    history, machine = OperationHistory(), KeyValueStore()
+    history, store = OperationHistory(), KeyValueStore()
     key = draw(st.sampled_from((0, "a")))
-    images = [machine.snapshot()]
+    images = [store.snapshot()]
     shown = 0
     for moment in range(30, 30 + 10 * draw(st.integers(1, 7)), 10):
         early, late = draw(st.integers(0, 25)), draw(st.integers(0, 25))
@@ -234,7 +234,7 @@ def heard(draw):
         common |= {"called_us": moment - early, "returned_us": moment + late}
         kind = draw(st.sampled_from(("read", "stale", *CHANGES)))
         if kind == "read":
-            operation = Operation(kind="read", value=machine.get(key), **common)
+            operation = Operation(kind="read", value=store.get(key), **common)
         elif kind == "stale":
             shown = draw(st.integers(shown, len(images) - 1))
             older = KeyValueStore()
@@ -255,11 +255,11 @@ def heard(draw):
             elif answer == "busy":
                 operation = replace(operation, code=BUSY)
             if answer not in ("never", "busy"):
-                code = applied(machine, operation)
+                code = applied(store, operation)
                 if answer != "indeterminate":
                     operation = replace(operation, code=code)
         history.operations.append(operation)
-        images.append(machine.snapshot())
+        images.append(store.snapshot())
     at = draw(st.integers(0, len(history.operations) - 1))
     old = history.operations[at]
     if old.kind == "read":

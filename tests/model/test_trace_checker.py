@@ -166,7 +166,7 @@ CASES = {
         [appends(1, 3, 0, 0, [3, 3], 1), appends(2, 4, 0, 0, [3, 4])],
     ),
     "an old leader commits a replaced entry": (
-        trace_checker.MACHINES,
+        trace_checker.STATE_MACHINE_SAFETY,
         [
             appends(1, 2, 0, 0, [2, 2]),
             appends(2, 3, 0, 0, [2, 3], 2),
@@ -179,7 +179,7 @@ CASES = {
         ],
     ),
     "two stores": (
-        trace_checker.MACHINES,
+        trace_checker.STATE_MACHINE_SAFETY,
         [applied(1, 3, 8, 5), applied(2, 3, 8, 6)],
         [applied(1, 3, 8, 5), applied(2, 3, 9, 6), applied(2, 3, 9, 6)],
     ),

@@ -42,16 +42,16 @@ def raises(error, function, *arguments):
     raise AssertionError("no %s was raised" % error.__name__)
 
 
-def holding(values, machine=None):
-    """`machine`, or a new KeyValueStore, that holds nothing but `values`: {key: value}, or a list
+def holding(values, store=None):
+    """`store`, or a new KeyValueStore, that holds nothing but `values`: {key: value}, or a list
     of the values from key 0 on."""
-    machine = machine or KeyValueStore()
+    store = store or KeyValueStore()
     values = values if isinstance(values, dict) else dict(enumerate(values))
-    for key in machine.keys():
-        machine.apply(delete_command(key))
+    for key in store.keys():
+        store.apply(delete_command(key))
     for key in values:
-        machine.apply(set_command(key, values[key]))
-    return machine
+        store.apply(set_command(key, values[key]))
+    return store
 
 
 def name(me):

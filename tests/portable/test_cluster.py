@@ -213,10 +213,10 @@ def test_too_many_proposals_at_once_are_rejected_as_busy():
 
 def test_after_a_snapshot_only_changed_keys_are_reported():
     nodes = Nodes()
-    machine = nodes.testbed[1].driver.machine
-    holding([1, 2, 3], machine)
+    state_machine = nodes.testbed[1].driver.state_machine
+    holding([1, 2, 3], state_machine)
     told = []
     nodes[1].on_change(lambda key, value: told.append((key, value)))
-    machine.restore(holding([1, 9, 3, 4]).snapshot())
+    state_machine.restore(holding([1, 9, 3, 4]).snapshot())
     nodes[1].call_back()
     assert sorted(told) == [(1, 9), (3, 4)]

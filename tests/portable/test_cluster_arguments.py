@@ -111,7 +111,7 @@ def test_an_error_of_the_state_machine_in_a_read_is_raised_in_the_app():
     nodes = Nodes()
     me = nodes.follower()
     values = []
-    nodes.testbed[me].driver.machine.get = lambda key: values.pop()
+    nodes.testbed[me].driver.state_machine.get = lambda key: values.pop()
     for call in (("get", 0), ("set", 0, 1)):
         values.append(0)
         assert isinstance(rejection(nodes, me, *call), IndexError), call

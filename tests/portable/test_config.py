@@ -27,7 +27,7 @@ def test_a_node_has_defaults():
         (2, 1, VOTER, 0),
         (3, 1, VOTER, 0),
     )
-    assert config.new_machine().get(4) == 0
+    assert config.new_state_machine().get(4) == 0
     assert config.secret == b"0" * 16
     assert config.settings.election_min_ms == 150 and config.settings.election_max_ms == 300
 
@@ -99,5 +99,5 @@ def test_a_voter_may_have_an_incarnation_and_a_chip():
 
 
 def test_the_size_of_the_store_is_a_setting():
-    assert Config(changed(bytes_max=100)).new_machine().bytes_max == 100
+    assert Config(changed(bytes_max=100)).new_state_machine().bytes_max == 100
     raises(ConfigError, Config, changed(bytes_max=1 << 20))

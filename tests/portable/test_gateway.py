@@ -100,7 +100,7 @@ def test_a_change_that_is_said_at_most_once_counts_too():
     house = House()
     house.broker.publish_to_client("raftnow/demo/store/1/set", "7")
     house.until(lambda: house.told("store/1") == "7")
-    assert house.leader().driver.machine.values[1] == 7
+    assert house.leader().driver.state_machine.values[1] == 7
 
 
 def test_another_node_serves_when_one_dies_and_no_change_is_lost():
@@ -311,7 +311,7 @@ def test_what_nobody_can_mean_is_rejected_and_harms_nobody():
     house.until(lambda: len([1 for topic, _ in house.broker.said if "result" in topic]) >= 5)
     answers = [text for topic, text in house.broker.said if topic == "raftnow/demo/result"]
     assert "1 to 22.5: it must be an integer" in answers[0]
-    assert not house[house.named()].driver.machine.values[1]
+    assert not house[house.named()].driver.state_machine.values[1]
 
 
 def test_a_value_keeps_its_type():

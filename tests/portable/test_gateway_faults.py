@@ -26,7 +26,9 @@ class RandomDraws:
 def record_changes(house: House, key: int) -> list:
     """Returns a list that gets each value that `key` takes on the present leader."""
     values = []
-    house.leader().driver.machine.changed = lambda name, value: name == key and values.append(value)
+    house.leader().driver.state_machine.changed = lambda name, value: (
+        name == key and values.append(value)
+    )
     return values
 
 
@@ -110,7 +112,7 @@ def run_with_random_faults(seed: int) -> int:
     broker = house.broker
     applied = {number: [0] for number in house.nodes}
     for number, values in applied.items():
-        house[number].driver.machine.changed = lambda key, value, to=values: to.append(value)
+        house[number].driver.state_machine.changed = lambda key, value, to=values: to.append(value)
     sent = failovers = 0
     gateway = house.named()
     for _ in range(12):

@@ -36,60 +36,60 @@ NOT_UTF8 = (
 
 
 def test_a_new_one_has_five_keys():
-    machine = KeyValueStore()
-    assert machine.values == {0: 0, 1: 0, 2: 0, 3: 0, 4: 0} and machine.keys() == [0, 1, 2, 3, 4]
-    assert machine.get(5) is None is machine.get("lamp")
+    store = KeyValueStore()
+    assert store.values == {0: 0, 1: 0, 2: 0, 3: 0, 4: 0} and store.keys() == [0, 1, 2, 3, 4]
+    assert store.get(5) is None is store.get("lamp")
 
 
 def test_numbers_and_names_hold_integers_and_strings():
     for key in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * KEY_MAX_BYTES):
         for value in (0, -1, LOWEST, HIGHEST, 1 << 30, "", "on", "34", "für 10 €", "\U0001f4a1"):
-            machine = KeyValueStore()
-            assert machine.apply(set_command(key, "before")) == COMMITTED
-            assert machine.apply(set_command(key, value)) == COMMITTED
-            assert machine.get(key) == value and type(machine.get(key)) is type(value)
+            store = KeyValueStore()
+            assert store.apply(set_command(key, "before")) == COMMITTED
+            assert store.apply(set_command(key, value)) == COMMITTED
+            assert store.get(key) == value and type(store.get(key)) is type(value)
             copy = KeyValueStore()
-            copy.restore(machine.snapshot())
-            assert copy.values == machine.values and copy.digest() == machine.digest()
+            copy.restore(store.snapshot())
+            assert copy.values == store.values and copy.digest() == store.digest()
     assert holding({"b": 1, 10: 2, "a": 3, 9: 4, "ab": 5}).keys() == [9, 10, "a", "ab", "b"]
 
 
 def test_whatever_changes_is_told():
-    machine = KeyValueStore()
+    store = KeyValueStore()
     told = []
-    machine.changed = lambda key, value: told.append((key, value))
+    store.changed = lambda key, value: told.append((key, value))
     for command in (set_command("lamp", "on"), set_command("lamp", "on"), add_command(2, 2)):
-        machine.apply(command)
-    image = machine.snapshot()
+        store.apply(command)
+    image = store.snapshot()
     for command in (delete_command("lamp"), delete_command("lamp"), set_command("door", 1)):
-        machine.apply(command)
+        store.apply(command)
     assert told == [("lamp", "on"), (2, 2), ("lamp", None), ("door", 1)]
     told.clear()
-    machine.restore(image)
+    store.restore(image)
     assert sorted(told) == [("door", None), ("lamp", "on")]
 
 
 def test_add_counts_from_0_and_never_leaves_32_bits():
-    machine = holding({"text": "7"})
-    assert machine.apply(add_command("n", 5)) == machine.apply(add_command("n", -8)) == COMMITTED
-    assert machine.get("n") == -3
-    assert machine.apply(add_command("text", 1)) == NOT_AN_INTEGER and machine.get("text") == "7"
+    store = holding({"text": "7"})
+    assert store.apply(add_command("n", 5)) == store.apply(add_command("n", -8)) == COMMITTED
+    assert store.get("n") == -3
+    assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER and store.get("text") == "7"
     for edge, step in ((HIGHEST, 1), (LOWEST, -1)):
-        machine = holding([edge - step])
-        assert machine.apply(add_command(0, step)) == COMMITTED and machine.get(0) == edge
-        assert machine.apply(add_command(0, step)) == OVERFLOW and machine.get(0) == edge
+        store = holding([edge - step])
+        assert store.apply(add_command(0, step)) == COMMITTED and store.get(0) == edge
+        assert store.apply(add_command(0, step)) == OVERFLOW and store.get(0) == edge
 
 
 def test_cas_changes_only_what_it_expects():
-    machine = holding({"owner": 3})
+    store = holding({"owner": 3})
     # What is applied before it may yet make it match: no reason to reject it early.
-    assert machine.check(cas_command("owner", None, 4)) == COMMITTED
-    assert machine.apply(cas_command("owner", None, 4)) == MISMATCH
-    assert machine.apply(cas_command("owner", "3", 4)) == MISMATCH, "a string is not an integer"
-    assert machine.get("owner") == 3
-    assert machine.apply(cas_command("owner", 3, "nobody")) == COMMITTED
-    assert machine.apply(cas_command("owner", "nobody", None)) == COMMITTED
-    assert machine.values == {} and machine.apply(cas_command("owner", None, 5)) == COMMITTED
+    assert store.check(cas_command("owner", None, 4)) == COMMITTED
+    assert store.apply(cas_command("owner", None, 4)) == MISMATCH
+    assert store.apply(cas_command("owner", "3", 4)) == MISMATCH, "a string is not an integer"
+    assert store.get("owner") == 3
+    assert store.apply(cas_command("owner", 3, "nobody")) == COMMITTED
+    assert store.apply(cas_command("owner", "nobody", None)) == COMMITTED
+    assert store.values == {} and store.apply(cas_command("owner", None, 5)) == COMMITTED
 
 
 def test_what_does_not_fit_is_rejected_with_a_sentence():
@@ -123,8 +123,8 @@ def test_the_longest_command_fits_into_every_frame():
 
 
 def test_a_bad_command_changes_nothing():
-    machine = holding({"k": 1, 2: 2})
-    before = machine.snapshot()
+    store = holding({"k": 1, 2: 2})
+    before = store.snapshot()
     good = (
         set_command("k", "on"),
         set_command(2, 2),
@@ -133,11 +133,11 @@ def test_a_bad_command_changes_nothing():
         cas_command("k", 1, "on"),
     )
     for command in good:
-        assert machine.check(command) == COMMITTED
+        assert store.check(command) == COMMITTED
         for size in range(len(command)):
-            assert machine.check(command[:size]) == machine.apply(command[:size]) == BAD_COMMAND
-        assert machine.apply(command + b"\x00") == BAD_COMMAND
-        assert machine.apply(b"\x04" + command[1:]) == BAD_COMMAND
+            assert store.check(command[:size]) == store.apply(command[:size]) == BAD_COMMAND
+        assert store.apply(command + b"\x00") == BAD_COMMAND
+        assert store.apply(b"\x04" + command[1:]) == BAD_COMMAND
     bad = [
         b"\x01\xff\x011",  # no key
         b"\x01\xfe\xff\xff\xff\xff\x011",  # key -1, with which no node could start again
@@ -152,23 +152,23 @@ def test_a_bad_command_changes_nothing():
         bad.append(b"\x01" + bytes([len(wrong)]) + wrong + b"\x00")
         bad.append(b"\x01\x01k" + bytes([len(wrong)]) + wrong)
     for command in bad:
-        assert machine.check(command) == machine.apply(command) == BAD_COMMAND, command
-    assert machine.snapshot() == before
+        assert store.check(command) == store.apply(command) == BAD_COMMAND, command
+    assert store.snapshot() == before
 
 
 def test_there_is_space_for_500_numbers_or_264_names():
     for keys in (range(500), ["name %06d" % n for n in range(264)]):
-        machine = holding({key: HIGHEST for key in keys})
-        before = machine.snapshot()
+        store = holding({key: HIGHEST for key in keys})
+        before = store.snapshot()
         assert BYTES_MAX - 17 < len(before) <= BYTES_MAX
         more = "another key"
         for command in (set_command(more, ""), add_command(more, 1), cas_command(more, None, 1)):
-            assert machine.check(command) == COMMITTED
-            assert machine.apply(command) == FULL
-        assert machine.snapshot() == before
-        assert machine.apply(set_command(keys[0], LOWEST)) == COMMITTED
-        assert machine.apply(delete_command(keys[0])) == COMMITTED
-        assert machine.apply(add_command("x", 1)) == COMMITTED
+            assert store.check(command) == COMMITTED
+            assert store.apply(command) == FULL
+        assert store.snapshot() == before
+        assert store.apply(set_command(keys[0], LOWEST)) == COMMITTED
+        assert store.apply(delete_command(keys[0])) == COMMITTED
+        assert store.apply(add_command("x", 1)) == COMMITTED
 
 
 def test_snapshot_and_digest_do_not_know_the_order():
@@ -184,13 +184,13 @@ def test_snapshot_and_digest_do_not_know_the_order():
     assert one.digest() == two.digest() and 0 <= one.digest() < 1 << 30
     assert holding({}).digest() == 0 and holding({}).snapshot() == b""
     # Numbers, so that both interpreters have to find the same.
-    machine = holding({"é": "on", 258: -2})
-    assert machine.snapshot() == b"\xfe\x02\x01\x00\x00\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
-    assert machine.digest() == 126321011
+    store = holding({"é": "on", 258: -2})
+    assert store.snapshot() == b"\xfe\x02\x01\x00\x00\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
+    assert store.digest() == 126321011
 
 
 def test_a_bad_snapshot_changes_nothing():
-    machine = holding({"k": 1})
+    store = holding({"k": 1})
     good = holding({"a": 1, "b": "on", "c": ""}).snapshot()
     bad = [good[:size] for size in range(len(good)) if size not in (0, 3, 8)]
     bad += [
@@ -202,10 +202,10 @@ def test_a_bad_snapshot_changes_nothing():
     for wrong in NOT_UTF8:
         bad.append(bytes([len(wrong)]) + wrong + b"\x00")
     for image in bad:
-        raises(ValueError, machine.restore, image)
+        raises(ValueError, store.restore, image)
     small = KeyValueStore(len(good) - 1)
     assert "room" in str(raises(ValueError, small.restore, good))
-    assert machine.values == {"k": 1} and small.get("a") is None
+    assert store.values == {"k": 1} and small.get("a") is None
     small = KeyValueStore(len(good))
     small.restore(good)
     assert small.apply(set_command("x", "")) == FULL, "the limit counts from what was restored"

@@ -276,7 +276,7 @@ def read(network, me, level=LEASE):
     answered = []
 
     def done(code):
-        answered.append((code, network[me].machine.values[0]))
+        answered.append((code, network[me].state_machine.values[0]))
 
     network.members[me].reads.begin(done, level)
     return answered

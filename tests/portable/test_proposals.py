@@ -55,7 +55,7 @@ def test_any_node_is_asked():
         network.settle()
         network.replicate(1)
         assert answers == [(COMMITTED,) + last_of(network, 1)]
-        assert network[3].machine.values[2] == 30 + me
+        assert network[3].state_machine.values[2] == 30 + me
 
 
 def test_fence_affects_only_its_own_command():
@@ -67,7 +67,7 @@ def test_fence_affects_only_its_own_command():
         network.run_heartbeats(1, 20)
         expected = [FENCED if fence == fails else COMMITTED for fence in fences]
         assert [one[0][0] for one in answers] == expected
-        assert network[2].machine.values[me] == 3
+        assert network[2].state_machine.values[me] == 3
 
 
 def test_fence_counts_towards_the_size_of_a_command():
@@ -99,7 +99,7 @@ def test_a_command_gets_its_number_in_a_session_that_is_applied():
     assert kinds[1:] == [OPEN_SESSION] and network[1].commit_index == 1
     network.replicate(1)
     network.replicate(1)
-    assert answers == [(COMMITTED, 3, 1)] and network[3].machine.values[2] == 34
+    assert answers == [(COMMITTED, 3, 1)] and network[3].state_machine.values[2] == 34
 
 
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
@@ -120,7 +120,7 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
         network.cut = set()
         network.run_heartbeats(2, 12)
         assert [a[0] for a in answers] == [COMMITTED]
-        assert [network[me].machine.values[0] for me in network.voters] == [1 + is_busy] * 3
+        assert [network[me].state_machine.values[0] for me in network.voters] == [1 + is_busy] * 3
 
 
 def test_a_command_is_put_into_no_session_of_another_node():
@@ -138,7 +138,7 @@ def test_a_command_is_put_into_no_session_of_another_node():
     network.isolate(2)
     network.elect(1)
     network.run_heartbeats(1, 6)
-    assert [a[0] for a in answers] == [COMMITTED] and network[3].machine.values[0] == 1
+    assert [a[0] for a in answers] == [COMMITTED] and network[3].state_machine.values[0] == 1
 
 
 def test_no_leader_is_a_no():
@@ -168,7 +168,7 @@ def test_a_proposal_goes_to_one_leader_after_the_other_and_is_applied_once():
     assert [a[0] for a in answers] == [COMMITTED]
     added = [e for e in network.entries(3) if e[2].endswith(add_command(0, 1))]
     assert len(added) == 1
-    assert network[2].machine.values[0] == network[3].machine.values[0] == 1
+    assert network[2].state_machine.values[0] == network[3].state_machine.values[0] == 1
 
 
 def test_a_snapshot_that_takes_the_entry_s_place_brings_its_result():
@@ -183,7 +183,7 @@ def test_a_snapshot_that_takes_the_entry_s_place_brings_its_result():
     network.cut = set()
     network.run_heartbeats(1, 30)
     assert network[3].snapshot.index > 20 and [a[0] for a in answers] == [COMMITTED]
-    assert network[3].machine.values[0] == 1
+    assert network[3].state_machine.values[0] == 1
 
 
 def test_too_many_at_once_is_busy():
@@ -249,7 +249,7 @@ def test_a_command_of_a_session_that_made_space_is_rejected_never_applied():
         )
         assert results(network, me)[-1][:2] == (77, NO_SESSION)
     network.run_heartbeats(1)
-    assert network[1].log.last_index == last and network[1].machine.values[0] == 0
+    assert network[1].log.last_index == last and network[1].state_machine.values[0] == 0
 
 
 def test_two_copies_in_the_log_are_applied_once():
@@ -258,7 +258,7 @@ def test_two_copies_in_the_log_are_applied_once():
     for _ in range(2):
         network[1].propose(commands_entry(session, 1, 0, add_command(0, 1)), SESSION_COMMAND)
     network.run_heartbeats(1)
-    assert network[1].machine.values[0] == network[2].machine.values[0] == 1
+    assert network[1].state_machine.values[0] == network[2].state_machine.values[0] == 1
 
 
 # Several at once.
@@ -279,7 +279,7 @@ def test_what_waits_for_a_frame_under_way_goes_out_in_one():
     network.frames[:] = held
     network.run_heartbeats(1, 6)
     assert [a[0][0] for a in [first] + others] == [COMMITTED] * 6
-    assert (network[1].machine.get(0), network[1].machine.get(1)) == (1, 4)
+    assert (network[1].state_machine.get(0), network[1].state_machine.get(1)) == (1, 4)
 
 
 def test_commands_that_share_an_entry_are_taken_one_by_one():
@@ -298,7 +298,7 @@ def test_commands_that_share_an_entry_are_taken_one_by_one():
     network.frames += copies
     network.run_heartbeats(1, 8)
     assert [a[0][0] for a in answers] == [COMMITTED, OVERFLOW]
-    assert network[1].machine.get(0) == network[1].machine.get(1) == 1
+    assert network[1].state_machine.get(0) == network[1].state_machine.get(1) == 1
 
 
 def test_what_is_new_is_taken_beside_what_is_applied_already():
@@ -317,7 +317,7 @@ def test_what_is_new_is_taken_beside_what_is_applied_already():
         network.run_heartbeats(1)
         ends.append(network[1].log.last_index)
     for me in (1, 2):
-        assert (network[me].machine.get(0), network[me].machine.get(1)) == (1, 2)
+        assert (network[me].state_machine.get(0), network[me].state_machine.get(1)) == (1, 2)
     assert ends[0] < ends[1] == ends[2], "what is all applied stays out of the log"
 
 
@@ -354,7 +354,7 @@ def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_spac
     network.isolate(2)
     session = network.members[2].proposals._session
     network.replicate(1)
-    assert network[1].machine.values[0] == 1 and answers == []
+    assert network[1].state_machine.values[0] == 1 and answers == []
     close(network, session)
     for value in range(10):
         network.write(1, set_command(1, value))
@@ -370,7 +370,7 @@ def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_spac
                 network.deliver(dst, frame)
     assert network[2].applied_index == network[1].applied_index
     network.run_heartbeats(1, 20)
-    assert network[1].machine.values[0] == 1, "applied twice, answered %s" % answers
+    assert network[1].state_machine.values[0] == 1, "applied twice, answered %s" % answers
 
 
 # Load.

@@ -20,7 +20,7 @@ def ask(network, me):
     answers = []
 
     def done(code):
-        answers.append((code, network[me].machine.values[0]))
+        answers.append((code, network[me].state_machine.values[0]))
 
     network.members[me].reads.begin(done)
     network.flush(me)
@@ -118,7 +118,7 @@ def test_what_a_lone_voter_has_committed_and_told_nobody_is_waited_for():
     member.raft.propose(set_command(0, 6))
     member.save()
     answers = []
-    member.reads.begin(lambda code: answers.append((code, network[1].machine.values[0])))
+    member.reads.begin(lambda code: answers.append((code, network[1].state_machine.values[0])))
     assert network[1].commit_index > network[1].applied_index and answers == []
     network.flush(1)
     network.settle()

@@ -19,7 +19,7 @@ from tests.portable.network import LONG_MS, Network, make_message, name, raises,
 
 
 def values(network, me):
-    return [network[me].machine.get(key) for key in range(5)]
+    return [network[me].state_machine.get(key) for key in range(5)]
 
 
 def test_a_write_reaches_everybody():

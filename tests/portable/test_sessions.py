@@ -29,7 +29,7 @@ ALICE = client_name(0xE1, 7, 1)
 BOB = client_name(0xE2, 7, 1)
 
 
-class Machine:
+class FakeStateMachine:
     """A state machine that notes its commands, and answers each with `code`."""
 
     def __init__(self):
@@ -46,7 +46,7 @@ class Machine:
 
 def opened(*clients):
     """A network in which `clients` have their sessions open, at the indexes from 1 on."""
-    network = Sessions(Machine())
+    network = Sessions(FakeStateMachine())
     for index, client in enumerate(clients):
         assert network.apply(index + 1, OPEN_SESSION, client) == COMMITTED
     return network
@@ -65,7 +65,7 @@ def client(number):
 
 def restored(network):
     """Another network, made of the image of `network`."""
-    other = Sessions(Machine())
+    other = Sessions(FakeStateMachine())
     other.restore(network.snapshot(), b"")
     return other
 
@@ -75,12 +75,12 @@ def restored(network):
 
 def test_a_session_s_id_is_the_index_of_the_entry_that_opened_it():
     """Thesis 6.3, RegisterClient: so no id is ever given twice."""
-    network = Sessions(Machine())
+    network = Sessions(FakeStateMachine())
     assert network.apply(17, OPEN_SESSION, ALICE) == COMMITTED
     assert network.apply(23, OPEN_SESSION, BOB) == COMMITTED
     assert network.ids() == [17, 23]
     assert (network.of_client(ALICE), network.of_client(BOB)) == (17, 23)
-    assert network.of_client(client(1)) == 0 and not network.machine.applied
+    assert network.of_client(client(1)) == 0 and not network.state_machine.applied
     # A client is one boot of one station: its numbers begin at 1 again.
     names = [client_name(*given) for given in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
     assert len(set(names)) == 4 and all(len(name) == CLIENT_SIZE for name in names)
@@ -92,14 +92,14 @@ def test_a_session_s_id_is_the_index_of_the_entry_that_opened_it():
 def test_a_repeat_returns_the_first_result_and_is_not_applied():
     """Thesis 6.3; CockroachDB #10602."""
     network = opened(ALICE)
-    network.machine.code = MISMATCH
+    network.state_machine.code = MISMATCH
     assert give(network, 2, 1, 1) == MISMATCH
-    network.machine.code = COMMITTED
+    network.state_machine.code = COMMITTED
     assert give(network, 3, 1, 1) == give(network, 9, 1, 1) == MISMATCH
     assert give(network, 9, 1, 1, 0, b"other bytes") == MISMATCH
-    assert network.machine.applied == [b"c"]
+    assert network.state_machine.applied == [b"c"]
     assert network.result(1, 1) == (MISMATCH, 2), "and where its first copy stands"
-    assert give(network, 10, 1, 2) == COMMITTED and network.machine.applied == [b"c", b"c"]
+    assert give(network, 10, 1, 2) == COMMITTED and network.state_machine.applied == [b"c", b"c"]
 
 
 def test_several_that_share_an_entry_are_applied_in_a_row_each_once():
@@ -107,7 +107,7 @@ def test_several_that_share_an_entry_are_applied_in_a_row_each_once():
     give(network, 2, 1, 2, 1, b"two")
     several = commands_entry(1, 1, 0, b"one", b"two", b"", b"four")
     assert network.apply(3, SESSION_COMMAND, several) == COMMITTED
-    assert network.machine.applied == [b"two", b"one", b"", b"four"]
+    assert network.state_machine.applied == [b"two", b"one", b"", b"four"]
     assert [network.result(1, n) for n in (1, 2, 3, 4, 5)] == [
         (COMMITTED, 3),
         (COMMITTED, 2),
@@ -120,7 +120,7 @@ def test_several_that_share_an_entry_are_applied_in_a_row_each_once():
 def test_no_more_share_an_entry_than_a_session_remembers():
     network = opened(ALICE)
     network.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *[b"c"] * WINDOW))
-    assert len(network.machine.applied) == WINDOW - 3
+    assert len(network.state_machine.applied) == WINDOW - 3
     assert network.result(1, 4) == network.result(1, WINDOW) == (COMMITTED, 2)
 
 
@@ -135,7 +135,7 @@ def test_what_nobody_waits_for_is_forgotten_and_never_applied():
     for sequence in (1, 2):
         assert network.result(1, sequence) == (INDETERMINATE, 0)
         assert give(network, 4, 1, sequence) == INDETERMINATE
-    assert len(network.machine.applied) == 2
+    assert len(network.state_machine.applied) == 2
 
 
 def test_numbers_may_jump_and_all_before_is_forgotten():
@@ -146,11 +146,11 @@ def test_numbers_may_jump_and_all_before_is_forgotten():
             give(network, 1 + sequence, 1, sequence, 0)
         sequence = WINDOW + jump
         assert give(network, 99, 1, sequence, 0) == COMMITTED
-        assert len(network.machine.applied) == WINDOW + 1, jump
+        assert len(network.state_machine.applied) == WINDOW + 1, jump
         for later in range(sequence + 1, sequence + WINDOW):
             assert network.result(1, later)[0] == 0, (jump, later)
             assert give(network, 100, 1, later, later - sequence) == COMMITTED
-        assert len(network.machine.applied) == 2 * WINDOW, jump
+        assert len(network.state_machine.applied) == 2 * WINDOW, jump
 
 
 # Malformed.
@@ -167,7 +167,7 @@ def test_a_malformed_command_changes_nothing():
     last = COUNTER_LIMIT - WINDOW - 1
     for sequence, waiting in bad + [(last + 1, 0), ((1 << 32) - 1, 0)]:
         assert give(network, 3, 1, sequence, waiting) == BAD_COMMAND, (sequence, waiting)
-    assert network.snapshot() == before and not network.machine.applied
+    assert network.snapshot() == before and not network.state_machine.applied
     assert give(network, 4, 1, last, 0) == COMMITTED
 
 
@@ -248,7 +248,7 @@ def test_every_result_fits_into_an_image():
     network = full()
     for session in network.ids():
         for sequence in range(1, WINDOW + 1):
-            network.machine.code = 255 - sequence
+            network.state_machine.code = 255 - sequence
             give(network, COUNTER_LIMIT - sequence, session, sequence, sequence - 1)
     other = restored(network)
     for sequence in range(1, WINDOW + 1):
@@ -288,7 +288,7 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
     assert apply(7, 4, 255, 0) == FENCED, "there is no such field"
     assert apply(8, 1, 2, 7) == COMMITTED, "a repeat has the result of the first copy"
     assert apply(9, 2, 2, 8) == FENCED, "even if its fence would hold now"
-    assert network.machine.applied == [b"\x01"]
+    assert network.state_machine.applied == [b"\x01"]
 
 
 def test_entry_that_ends_inside_its_fence_is_rejected():

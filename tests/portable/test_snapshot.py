@@ -21,7 +21,7 @@ def lagging(size=5, n=3, who=(3,), in_turn=False):
     """Nodes `who` have heard nothing for a long time."""
     network = Network(n, small(), in_turn)
     for me in network.voters:
-        holding([0] * size, network[me].machine)
+        holding([0] * size, network[me].state_machine)
     network.elect(1)
     network.isolate(*who)
     for i in range(40):
@@ -32,9 +32,9 @@ def lagging(size=5, n=3, who=(3,), in_turn=False):
 
 
 def assert_equal(network):
-    first = network[network.voters[0]].machine.values
-    assert all(network[me].machine.values == first for me in network.voters), [
-        network[me].machine.values for me in network.voters
+    first = network[network.voters[0]].state_machine.values
+    assert all(network[me].state_machine.values == first for me in network.voters), [
+        network[me].state_machine.values for me in network.voters
     ]
     assert len({network[me].applied_index for me in network.voters}) == 1
 
@@ -178,7 +178,7 @@ def test_chunks_out_of_order_only_name_what_is_wanted():
     network = with_leader()
     raft = network[2]
     size = FREE_IN_SNAPSHOT
-    holding([1000] * 80, network[1].machine)
+    holding([1000] * 80, network[1].state_machine)
     snapshot = Snapshot(50, 1, pack(network[1]).image)
     assert 2 * size < len(snapshot.image) < 3 * size
     for offset in (size, 2 * size, 0, 0, 2 * size, size):
@@ -202,11 +202,11 @@ def test_empty_chunks_take_no_memory():
 def test_a_damaged_image_is_wanted_again():
     network = with_leader()
     raft = network[2]
-    before = raft.machine.snapshot()
+    before = raft.state_machine.snapshot()
     snapshot = Snapshot(50, 1, pack(network[1]).image)
     raft.step(chunk(snapshot, 0, b"x" * len(snapshot.image)), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
-    assert raft.machine.snapshot() == before and raft.commit_index == 1
+    assert raft.state_machine.snapshot() == before and raft.commit_index == 1
     raft.step(chunk(snapshot, 0, snapshot.image), network.now_ms)
     assert raft.commit_index == 50
 

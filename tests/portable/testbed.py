@@ -87,7 +87,7 @@ class DriverNode:
             self.config,
             radio=faults or self.radio,
             journal=Journal(self.storage),
-            machine=self.config.new_machine(),
+            state_machine=self.config.new_state_machine(),
             identity=self.identity,
             files=self.files,
             clock_ms=lambda: testbed.now_ms,
@@ -123,7 +123,7 @@ class DriverNode:
 
     @property
     def values(self):
-        return self.driver.machine.values
+        return self.driver.state_machine.values
 
     def found(self):
         """What its flash holds now."""

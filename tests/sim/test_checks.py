@@ -249,9 +249,9 @@ def test_caught_a_snapshot_with_entries_that_are_not_committed(monkeypatch):
 def test_caught_a_snapshot_that_lacks_values(monkeypatch):
     restore = KeyValueStore.restore
 
-    def forgetful(machine, image):
-        restore(machine, image)
-        machine.values[0] = 0
+    def forgetful(state_machine, image):
+        restore(state_machine, image)
+        state_machine.values[0] = 0
 
     monkeypatch.setattr(KeyValueStore, "restore", forgetful)
     caught("store", small_logs, 3)
@@ -330,7 +330,7 @@ def test_caught_a_repeat_applied_twice(monkeypatch):
 def test_caught_a_session_table_that_is_not_in_the_snapshot(monkeypatch):
     """redisraft #568."""
     monkeypatch.setattr(
-        Sessions, "restore", lambda table, image, state: table.machine.restore(state)
+        Sessions, "restore", lambda table, image, state: table.state_machine.restore(state)
     )
     caught("store", small_logs, 3)
 

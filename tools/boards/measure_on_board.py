@@ -71,7 +71,7 @@ driver = Driver(
     Config(_OWN),
     radio=radio,
     journal=Journal(_Forgetful()),
-    machine=Config(_OWN).new_machine(),
+    state_machine=Config(_OWN).new_state_machine(),
     identity=_Identity(),
     files=None,  # it has no app
     clock_ms=Clock().now_ms,

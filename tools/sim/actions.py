@@ -224,7 +224,7 @@ class Actions:
         reading.answered_us = self.now_us
         if code == COMMITTED:
             reading.index = driver.raft.applied_index
-            reading.values = contents(driver.machine)
+            reading.values = contents(driver.state_machine)
 
     def begin_proposal(self, who: int, command: bytes) -> Proposal:
         """A node's app or a client, `who`, proposes `command`."""

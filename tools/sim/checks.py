@@ -121,13 +121,13 @@ class Checks(SafetyChecks):
         self._seen = {me: _SeenNode() for me in world.nodes}
         self._commands = []  # (index, command) that a state machine has applied in this step
         self._fresh_snapshots = []  # (node, Snapshot) that are new in this step
-        self._index = 0  # the committed entry that self._machine applies now
+        self._index = 0  # the committed entry that self._state_machine applies now
         self._erased = []  # DurableViews of nodes whose flash was erased later
         config = next(iter(world.nodes.values())).config
-        self._machine = config.new_machine()
-        self._apply, self._machine.apply = self._machine.apply, self._execute
-        self._sessions = Sessions(self._machine)
-        self._digests = [self._machine.digest()]  # of the store, by applied index
+        self._state_machine = config.new_state_machine()
+        self._apply, self._state_machine.apply = self._state_machine.apply, self._execute
+        self._sessions = Sessions(self._state_machine)
+        self._digests = [self._state_machine.digest()]  # of the store, by applied index
         self._tables = [crc32(self._sessions.snapshot())]  # of the sessions, by applied index
         self._configurations = [config.initial_configuration]
         self._apps = {0}  # apps that the cluster has decided on
@@ -401,7 +401,7 @@ class Checks(SafetyChecks):
         self.counts["committed"] += 1
         self._index = index
         self._sessions.apply(index, entry[1], entry[2])
-        self._digests.append(self._machine.digest())
+        self._digests.append(self._state_machine.digest())
         self._tables.append(crc32(self._sessions.snapshot()))
         self.counts["apps"] += entry[1] == SHARED
         self._apps.add(self._sessions.shared[metadata.APP])
@@ -446,9 +446,9 @@ class Checks(SafetyChecks):
             facts = (node.id, raft.applied_index, raft.commit_index)
             self.broken("state machine safety", what, *facts)
         if raft.applied_index != seen.applied_index:
-            if node.driver.machine.digest() != self._digests[raft.applied_index]:
+            if node.driver.state_machine.digest() != self._digests[raft.applied_index]:
                 what = "node %d has %s after entry %d: the committed entries give something else"
-                values = contents(node.driver.machine)
+                values = contents(node.driver.state_machine)
                 self.broken("store", what, node.id, values, raft.applied_index)
 
         if node.driver.apps.runs not in self._apps:

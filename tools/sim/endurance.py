@@ -56,7 +56,7 @@ class Endurance:
         self.expired: set[str] = set()
         self._seconds = seconds
         self._random = Random("%d/endurance" % world.seed)
-        self._workload = Workload(world.nodes[1].config.new_machine())
+        self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._one_way = ()  # (a node, the node that cannot hear it)
         self._voters = set()  # at the last look
 

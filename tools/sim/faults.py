@@ -52,7 +52,7 @@ class Faults:
         self.world = world
         self.random = random = Random("%d/faults" % world.seed)
         self._ids = list(world.nodes)
-        self._workload = Workload(world.nodes[1].config.new_machine())
+        self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._end_us = world.now_us + int(seconds * 1_000_000)
         self._value = 0
         self._heal_us = 0
@@ -500,7 +500,7 @@ def settle(world):
 def _committed_everywhere(world):
     """A predicate that writes through the leader until a write succeeds. True once it is applied on
     all nodes."""
-    workload = Workload(world.nodes[1].config.new_machine())
+    workload = Workload(world.nodes[1].config.new_state_machine())
     tries = []
 
     def done():

@@ -176,16 +176,16 @@ class WatchedJournal(Journal):
         self._noted.clear()
 
 
-def watched(machine, heard):
-    """`machine`, which now calls `heard(command)` for each command that it applies."""
-    apply = machine.apply
+def watched(state_machine, heard):
+    """`state_machine`, which now calls `heard(command)` for each command that it applies."""
+    apply = state_machine.apply
 
     def tell_and_apply(command):
         heard(command)
         return apply(command)
 
-    machine.apply = tell_and_apply
-    return machine
+    state_machine.apply = tell_and_apply
+    return state_machine
 
 
 def codec_of(config, *station):
@@ -331,7 +331,7 @@ class SimulatedNode:
         self._ring.clear()
         self._rxbuf_bytes = 0
         checks = self.world.checks
-        machine = watched(self.config.new_machine(), partial(checks.commanded, self))
+        state_machine = watched(self.config.new_state_machine(), partial(checks.commanded, self))
         faults = None
         if self.config.faults:
             actions = partial(self._soon, self.world.stall), partial(self._soon, self.world.reset)
@@ -345,7 +345,7 @@ class SimulatedNode:
             self.config,
             radio=faults or self,
             journal=WatchedJournal(self.open_storage(), self),
-            machine=machine,
+            state_machine=state_machine,
             identity=self.identity,
             files=self.files,
             clock_ms=self.clock_ms,

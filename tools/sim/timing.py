@@ -92,10 +92,14 @@ class Timing:
 
         codec.decode, codec.encode = slow_decode, slow_encode
         driver.can_skip, driver._handle = slow_skips, slow_handle
-        sessions, machine, journal = driver.raft.sessions, driver.machine, driver.journal
+        sessions, state_machine, journal = (
+            driver.raft.sessions,
+            driver.state_machine,
+            driver.journal,
+        )
         journal.hard_state = _slow(node, "promise", journal.hard_state)
         sessions.apply = _slow(node, "core", sessions.apply)
-        machine.apply = _slow(node, "command", machine.apply)
+        state_machine.apply = _slow(node, "command", state_machine.apply)
         driver.replica.propose = _slow(node, "own", driver.replica.propose)
         driver._work = _slow(node, "work", driver._work)
 

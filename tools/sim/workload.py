@@ -14,11 +14,11 @@ from raftnow.raft.kvstore import (
 
 
 class Workload:
-    """Random commands for the KeyValueStore `machine`. If that is small, they use few keys."""
+    """Random commands for the KeyValueStore `store`. If that is small, they use few keys."""
 
-    def __init__(self, machine):
+    def __init__(self, store):
         self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * KEY_MAX_BYTES]
-        self._keys += ["name %d" % n for n in range(machine.bytes_max // 100)]
+        self._keys += ["name %d" % n for n in range(store.bytes_max // 100)]
 
     def command(self, random, value):
         """The next command; `value` was never used before."""

@@ -175,7 +175,7 @@ class World(Actions):
 
     def stores(self) -> dict[int, Any]:
         """{id: the node's store} of the nodes that have power."""
-        return {node.id: contents(node.running.machine) for node in self.alive()}
+        return {node.id: contents(node.running.state_machine) for node in self.alive()}
 
     def touch(self, me: int, change: Callable):
         """Call `change(core)` on node `me`, then let the node run."""

@@ -7,48 +7,48 @@ from tests.portable.network import Network, raises
 
 
 def lit(*plan):
-    machine = LampPlan()
+    state_machine = LampPlan()
     for minute, percent in plan:
-        assert machine.apply(set_command(minute, percent)) == COMMITTED
-    return machine
+        assert state_machine.apply(set_command(minute, percent)) == COMMITTED
+    return state_machine
 
 
 def test_a_cluster_agrees_on_it():
     network = Network(3)
     for me in network.voters:
-        network[me].machine = network[me].sessions.machine = LampPlan()
+        network[me].state_machine = network[me].sessions.state_machine = LampPlan()
     network.elect(1)
     network.write(1, set_command(420, 80))
     network.write(1, set_command(1320, 0))
     for me in network.voters:
-        assert network[me].machine.plan == {420: 80, 1320: 0}
-        assert network[me].machine.digest() == network[1].machine.digest()
+        assert network[me].state_machine.plan == {420: 80, 1320: 0}
+        assert network[me].state_machine.digest() == network[1].state_machine.digest()
 
 
 def test_plan_and_forget():
-    machine = lit((420, 80), (420, 60))
-    assert machine.plan == {420: 60} and machine.get(420) == 60
-    assert machine.apply(set_command(420, FORGET)) == COMMITTED
-    assert machine.apply(set_command(420, FORGET)) == COMMITTED and machine.plan == {}
+    state_machine = lit((420, 80), (420, 60))
+    assert state_machine.plan == {420: 60} and state_machine.get(420) == 60
+    assert state_machine.apply(set_command(420, FORGET)) == COMMITTED
+    assert state_machine.apply(set_command(420, FORGET)) == COMMITTED and state_machine.plan == {}
     assert len(set_command(1439, 100)) <= COMMAND_MAX
 
 
 def test_what_does_not_fit_is_rejected():
     for minute, percent in ((-1, 0), (1440, 0), (0, -1), (0, 101), (0, 256)):
         raises(ValueError, set_command, minute, percent)
-    machine = lit((420, 80))
+    state_machine = lit((420, 80))
     for command in (b"", b"\x00\x00", bytes(4), b"\xa0\x05\x00", b"\x00\x00\x65"):
-        assert machine.check(command) == machine.apply(command) == BAD_COMMAND
-    assert machine.plan == {420: 80}
+        assert state_machine.check(command) == state_machine.apply(command) == BAD_COMMAND
+    assert state_machine.plan == {420: 80}
 
 
 def test_it_is_bounded():
-    machine = lit(*[(minute, 1) for minute in range(TIMES_MAX)])
-    assert machine.check(set_command(1000, 1)) == COMMITTED
-    assert machine.apply(set_command(1000, 1)) == FULL and 1000 not in machine.plan
-    assert machine.apply(set_command(0, 2)) == COMMITTED
-    assert machine.apply(set_command(1, FORGET)) == COMMITTED
-    assert machine.apply(set_command(1000, 1)) == COMMITTED
+    state_machine = lit(*[(minute, 1) for minute in range(TIMES_MAX)])
+    assert state_machine.check(set_command(1000, 1)) == COMMITTED
+    assert state_machine.apply(set_command(1000, 1)) == FULL and 1000 not in state_machine.plan
+    assert state_machine.apply(set_command(0, 2)) == COMMITTED
+    assert state_machine.apply(set_command(1, FORGET)) == COMMITTED
+    assert state_machine.apply(set_command(1000, 1)) == COMMITTED
 
 
 def test_snapshot_and_digest_do_not_know_the_order():
@@ -64,7 +64,7 @@ def test_snapshot_and_digest_do_not_know_the_order():
 
 
 def test_a_bad_snapshot_changes_nothing():
-    machine = lit((420, 80))
+    state_machine = lit((420, 80))
     bad = (
         b"\x00\x00",
         set_command(420, 80) + b"\x00",
@@ -75,5 +75,5 @@ def test_a_bad_snapshot_changes_nothing():
         b"".join([set_command(minute, 1) for minute in range(TIMES_MAX + 1)]),
     )
     for image in bad:
-        raises(ValueError, machine.restore, image)
-        assert machine.plan == {420: 80}
+        raises(ValueError, state_machine.restore, image)
+        assert state_machine.plan == {420: 80}
