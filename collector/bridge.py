@@ -35,7 +35,7 @@ class _Subscriber:
 class Collector:
     """`radio`: a firmware.radio.espnow.EspNowRadio; `udp`: a bound, non-blocking UDP socket;
     `discovery_key`: the discovery key (raft.auth); `clusters`: the hashes that it is found by;
-    `random_bytes(n)`; `finder`: a collector.finder.Finder, None for a channel that stays."""
+    `random_bytes(n)`; `finder`: a collector.finder.ChannelFinder, None for a channel that stays."""
 
     signed = (protocol.SUBSCRIBE, protocol.SEND)  # the kinds that need a signature
 

@@ -10,7 +10,7 @@ import select
 import socket
 
 from raftnow.collector.bridge import Collector
-from raftnow.collector.finder import Finder
+from raftnow.collector.finder import ChannelFinder
 from raftnow.collector.serial import SerialSocket
 from raftnow.collector.wifi import AccessPoint, WifiStation
 from raftnow.firmware.health import supervisor
@@ -41,7 +41,7 @@ def run(config):
     goes = (radio.tune, radio.tune) if wifi is None else (wifi.visit, wifi.settle)
     now_ms = supervisor.clock.now_ms()
     identity = settings.clusters, settings.discovery_key, settings.secret_number
-    finder = Finder(*identity, radio, os.urandom, now_ms, *goes)
+    finder = ChannelFinder(*identity, radio, os.urandom, now_ms, *goes)
     collector = Collector(radio, udp, settings.discovery_key, settings.clusters, os.urandom, finder)
     poller.register(radio.espnow, select.POLLIN)
     poller.register(getattr(udp, "stream", udp), select.POLLIN)

@@ -9,7 +9,7 @@ lease; a planned restart would interrupt the app.
 import time
 
 
-class Clock:
+class MonotonicClock:
     """Call `now_ms` at least every 6 days, before the ticks have counted half of their range."""
 
     def __init__(self):

@@ -10,7 +10,7 @@ _GENERATIONS = const(8)  # after more recoveries of the cluster, this config is 
 LINKS = ("access point", "station", "serial")
 
 
-class Settings:
+class CollectorSettings:
     """`link`: one of LINKS; `ssid`, `password`: of the network that it makes or joins; `clusters`:
     the hashes of the cluster's titles, oldest generation first; `discovery_key`: 32 bytes, for
     finding the nodes and recognising clients (raft.auth); `secret_number`; `udp_host`, `udp_port`:

@@ -1,8 +1,9 @@
 """Fault injection: a client makes a node lose frames, pause or restart, to test the cluster.
 
-Only nodes with `faults` in their config have this. `Faults` replaces the radio for the driver, and
-drops frames. Each fault ends when its time is over, even if the client is gone, and a restart ends
-all. Frames about faults always get through, in both directions: a client can always heal the node.
+Only nodes with `faults` in their config have this. `FaultyRadio` replaces the radio for the driver,
+and drops frames. Each fault ends when its time is over, even if the client is gone, and a restart
+ends all. Frames about faults always get through, in both directions: a client can always heal the
+node.
 
 Data of a FAULT (raft.wire): amount u16, duration u16 in seconds, then ids of nodes.
 """
@@ -40,7 +41,7 @@ def step_down(raft):
     raft.postpone_election(raft.now_ms + 2 * raft.settings.election_max_ms)
 
 
-class Faults:
+class FaultyRadio:
     """Wraps `radio`, a firmware.radio.espnow.EspNowRadio or a simulated one.
 
     `clock_ms()`: milliseconds that never wrap; `random_below(n)`; `sleep_ms(n)`: stop the node for

@@ -13,7 +13,7 @@ from raftnow.firmware.cluster_clock import ClusterClock
 from raftnow.raft.core import Raft
 from raftnow.raft.message import LINEARIZABLE
 from raftnow.raft.proposals import Proposals
-from raftnow.raft.reads import Reads
+from raftnow.raft.reads import ReadQueue
 
 
 class Replica:
@@ -36,7 +36,7 @@ class Replica:
         self.state_machine = state_machine
         self.now_ms = now_ms
         self.proposals = Proposals(raft)
-        self.reads = Reads(raft)
+        self.reads = ReadQueue(raft)
         self.cluster_clock = ClusterClock()
         self.started_ms = 0
         self.wake = wake
@@ -57,7 +57,7 @@ class Replica:
     def read(self, done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
         """Prepare a read of the state machine. `done(code)` is called once. If `code` is COMMITTED,
         the state machine is as new as this call, but only within `done`
-        (raft.reads.Reads.begin)."""
+        (raft.reads.ReadQueue.begin)."""
         # A lease may have ended since the last step.
         self.for_update().set_time(self.now_ms())
         self.reads.begin(done, level)

@@ -25,7 +25,7 @@ class Requests:
         channels: A firmware.radio.channels.Channels, or None.
         gateway: A firmware.gateway.gateway.Gateway, or None.
         neighbours: A firmware.radio.neighbours.Neighbours.
-        faults: A firmware.faults.Faults, or None.
+        faults: A firmware.faults.FaultyRadio, or None.
         storage: The journal's firmware.storage.base.JournalStorage.
         encode_counts: Returns the node's frame counters, encoded by firmware.health.counts.
     """

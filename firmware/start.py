@@ -11,7 +11,7 @@ from raftnow.firmware.config import ConfigError, load
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.health import supervisor
 from raftnow.firmware.led import Led
-from raftnow.firmware.membership.identity import Identity
+from raftnow.firmware.membership.identity import ChipIdentity
 from raftnow.firmware.node import Node
 from raftnow.firmware.radio.espnow import EspNowRadio, random_below
 from raftnow.firmware.storage.base import JournalDamaged
@@ -65,16 +65,16 @@ def member(config):
     ConfigError if the LED's GPIO does not exist."""
     led = None if config.led < 0 else Led(_light(config.led, config.led_low))
     watchdog = supervisor.start_watchdog(config.watchdog_s)
-    identity = Identity()
+    identity = ChipIdentity()
     channel = identity.channel() or config.channel
     radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
     faults = None
     if config.faults:  # the driver then reaches the radio through it
-        from raftnow.firmware.faults import Faults
+        from raftnow.firmware.faults import FaultyRadio
 
         pause_max_ms = config.watchdog_s * 500
         clock_ms = supervisor.clock.now_ms
-        faults = Faults(
+        faults = FaultyRadio(
             radio, clock_ms, random_below, time.sleep_ms, supervisor.restart, pause_max_ms
         )
     router = None

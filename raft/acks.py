@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
     from raftnow.raft.replication import Progress
-    from raftnow.raft.state import State
+    from raftnow.raft.state import RaftState
 
 _BEATS = const(4)  # heartbeats from one ack of an idle voter to its next
 _FRESH_BEATS = const(3)  # heartbeats within which a majority should answer: as long as a lease
@@ -47,11 +47,11 @@ class AckSchedule:
         self.all_mask = 0  # bits of all their slots
         self.confirm_seq = 0  # a majority is to answer an AppendEntries newer than this one
 
-    def begin(self, raft: "State") -> None:
+    def begin(self, raft: "RaftState") -> None:
         """We lead from now on. No AppendEntries of this term has left yet."""
         self.confirm_seq = raft.append_seq
 
-    def update_members(self, raft: "State") -> None:
+    def update_members(self, raft: "RaftState") -> None:
         """The leader has other followers, or a new configuration."""
         self.all_mask = 0
         self.members = []

@@ -16,7 +16,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
-    from raftnow.raft.state import State
+    from raftnow.raft.state import RaftState
 
 _SILENT = const(0)
 _CAUGHT_UP = const(1)
@@ -77,7 +77,7 @@ def on_report(raft: "Raft", message: "Message") -> None:
         raft.timer_report.at_ms = raft.now_ms
 
 
-def inherit(raft: "State") -> None:
+def inherit(raft: "RaftState") -> None:
     """We have just become the leader: continue the timers of the last report."""
     report = raft.timer_report
     report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has left

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from raftnow.raft.core import Raft
     from raftnow.raft.interfaces import Member
-    from raftnow.raft.state import State
+    from raftnow.raft.state import RaftState
 
 # Positions in a member.
 _ID = const(0)
@@ -131,7 +131,7 @@ def is_configuration(data: bytes) -> bool:
     return True
 
 
-def find_newest(raft: "State", index: int) -> tuple[int, Configuration]:
+def find_newest(raft: "RaftState", index: int) -> tuple[int, Configuration]:
     """(index, Configuration) of the newest one at or below `index`: in the log, else the one that
     the snapshot holds, else the first one."""
     log = raft.log

@@ -49,7 +49,7 @@ class _Read:
         self.request = self.resend_at_ms = 0
 
 
-class Reads:
+class ReadQueue:
     """The reads that one node has under way, CAPACITY at most."""
 
     def __init__(self, raft: "Raft") -> None:

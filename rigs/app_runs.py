@@ -21,7 +21,7 @@ from raftnow.tools.boards.apps import pack
 from raftnow.tools.demo.gateway import gateway_settings
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim import campaign, endurance
-from raftnow.tools.sim.faults import LIVENESS_MS, Faults, demand, settle
+from raftnow.tools.sim.faults import LIVENESS_MS, RandomFaults, demand, settle
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from raftnow.tools.sim.world import CLUSTER
 
@@ -253,7 +253,7 @@ class FuzzedWorld(AppWorld):
         outages = [*_OUTAGES_MS.items(), (plan_of(self.seed)[1], _LONG_OUTAGE_MS)]
         self._draws.shuffle(outages)
         seconds = sum(_PAUSE_MS + ms for _, ms in outages) / 1000
-        Faults(self, seconds, self._draws.choice(_MILD_FAULTS))
+        RandomFaults(self, seconds, self._draws.choice(_MILD_FAULTS))
         for outage, ms in outages:
             self.run(_PAUSE_MS)
             self._begin_outage(outage)

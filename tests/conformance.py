@@ -5,7 +5,7 @@ Nothing runs this. The type checker reads it, in `make lint` and in test_types.p
 """
 
 from examples.lampplan import LampPlan
-from raftnow.firmware.faults import Faults
+from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.radio import espnow
 from raftnow.firmware.storage.journal import Journal
 from raftnow.raft.interfaces import Radio, StateMachine, Storage
@@ -20,5 +20,5 @@ def storage(implementation: Journal) -> Storage:
     return implementation
 
 
-def radio(implementation: espnow.EspNowRadio | Faults) -> Radio:
+def radio(implementation: espnow.EspNowRadio | FaultyRadio) -> Radio:
     return implementation

@@ -15,7 +15,7 @@ from raftnow.collector import protocol
 from raftnow.host_ui.client import link
 from raftnow.host_ui.client.cluster import Cluster
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.model.recording import Note, Writer, header, pack
+from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import apps, faults, store, view
@@ -128,7 +128,7 @@ def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypa
     (tmp_path / "wrong.txt").write_text("%s 3\n" % ESCAPE)
     (tmp_path / "backup.json").write_text(json.dumps({"values": {ESCAPE: 1}}))
     note = pack(Note(1, None, ESCAPE))
-    Writer("one.raftlog", [header(1, 1), note]).close()
+    RecordingWriter("one.raftlog", [header(1, 1), note]).close()
     known = (tmp_path / "cluster.toml").read_text()
     (tmp_path / "other.toml").write_text("%s = 1\n%s" % (json.dumps(ESCAPE), known))
     monkeypatch.setattr(apps, "lines", lambda found: ["node 1  " + ESCAPE])
@@ -148,7 +148,7 @@ def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypa
 def test_a_file_with_an_old_code_page_takes_all_that_is_printed(tmp_path):
     """As on Windows before Python 3.15. It lacks the ✔."""
     record = tmp_path / "one.raftlog"
-    Writer(record, [header(1, 1)]).close()
+    RecordingWriter(record, [header(1, 1)]).close()
     command = [sys.executable, "-m", "raftnow", "check", record]
     environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)

@@ -45,8 +45,8 @@ _OPTIONS: dict[str, dict] = {
 
 class BrokerConnection:
     """One connection to the broker. `replica`: a firmware.replica.Replica; `neighbours`: a
-    firmware.radio.neighbours.Neighbours; `settings`: a firmware.gateway.gateway.Settings; `stream`:
-    a firmware.gateway.mqtt.Stream; `writer`: a firmware.gateway.gateway.Writer."""
+    firmware.radio.neighbours.Neighbours; `settings`: a firmware.gateway.gateway.GatewaySettings;
+    `stream`: a firmware.gateway.mqtt.Stream; `writer`: a firmware.gateway.gateway.GatewayWriter."""
 
     def __init__(self, replica, neighbours, settings, stream, writer):
         self._replica = replica

@@ -54,7 +54,7 @@ _PAUSES = const(5)  # pauses between nodes that try in vain grow 5 times: 0, 1, 
 _AGAIN_MS = const(60_000)  # until a node tries again: by then, the others have tried
 
 
-class Settings:
+class GatewaySettings:
     """The settings under `gateway`. `wifi`, `wifi_password`: of the router; `broker`: its IP
     address; `port`; `user`, `password`: of the broker; `entities`: {key: {option: value}}, with
     the options of Home Assistant, and `component`; `cluster_name`: the cluster's name. Raises
@@ -102,7 +102,7 @@ class GatewayError(Exception):
     """This node cannot serve. The arguments are a kind of report, and its other number."""
 
 
-class Writer:
+class GatewayWriter:
     """Proposes the gateway's writes. It outlives the connections to the broker, so that a new
     connection can wait for the last write of the previous one, and does not overtake it.
 
@@ -132,7 +132,7 @@ class Gateway:
         replica: A firmware.replica.Replica.
         channels: A firmware.radio.channels.Channels.
         neighbours: A firmware.radio.neighbours.Neighbours.
-        settings: A Settings.
+        settings: A GatewaySettings.
         router: A firmware.gateway.wifi.Router, or a simulated one.
     """
 
@@ -142,7 +142,7 @@ class Gateway:
         self._neighbours = neighbours
         self._settings = settings
         self._router = router
-        self._writer = Writer(replica)
+        self._writer = GatewayWriter(replica)
         self._due_ms = 0
         # While this node is named.
         self._task = None  # the generator `_run`

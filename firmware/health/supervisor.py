@@ -14,7 +14,7 @@ import time
 import machine
 import micropython
 
-from raftnow.firmware.clock import Clock
+from raftnow.firmware.clock import MonotonicClock
 from raftnow.firmware.health import crashes
 from raftnow.firmware.health.housekeeping import Watchdog
 from raftnow.firmware.storage import nvs
@@ -30,7 +30,7 @@ _REPR_MAX = 200
 
 _crashes = None
 _is_armed = False
-clock = Clock()
+clock = MonotonicClock()
 
 
 def needs_safe_mode():

@@ -15,7 +15,7 @@ _JOINED = "joined"
 _CHANNEL = "channel"
 
 
-class Identity:
+class ChipIdentity:
     """`chip`: 30 bits of the chip's id; `numbers`: a firmware.storage.nvs.NvsIntegers."""
 
     def __init__(self):

@@ -25,7 +25,7 @@ from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
-from raftnow.host_ui.client.reads import REACHABLE_MS, Reads
+from raftnow.host_ui.client.reads import REACHABLE_MS, ClientReads
 from raftnow.host_ui.client.requests import Command, Reading, check_node
 from raftnow.host_ui.client.store_text import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.subscription import Subscription
@@ -111,7 +111,7 @@ class Client:
         self.use_secret(secret)
         self._request = self._draw_number()
         self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
-        self._reads = Reads(self._send, self._new_request)
+        self._reads = ClientReads(self._send, self._new_request)
         self.frames = 0  # how many the collector has heard
         self.other_versions = {}  # node: its protocol version, if it is not ours
         self.leader = None  # (term, node) of the newest AppendEntries

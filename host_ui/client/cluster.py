@@ -67,7 +67,7 @@ class Cluster:
     # only while the secret is being rotated (tools.boards.secret_rotation)
     next_secret: bytes = b""
     settings: dict = field(default_factory=dict)  # further settings of all boards
-    # Wi-Fi and MQTT broker (firmware.gateway.gateway.Settings)
+    # Wi-Fi and MQTT broker (firmware.gateway.gateway.GatewaySettings)
     gateway: dict = field(default_factory=dict)
     boards: list[BoardEntry] = field(default_factory=list)  # that were flashed
     link: str = LINKS[0]  # how the collector reaches the host

@@ -26,7 +26,7 @@ from raftnow.host_ui.client.cluster import Cluster, ClusterError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
-from raftnow.host_ui.client.simulated import Clock
+from raftnow.host_ui.client.simulated import SimulationClock
 from raftnow.host_ui.client.store_text import CHANGES
 from raftnow.raft.message import LINEARIZABLE, REMOVED
 
@@ -103,7 +103,7 @@ class Link:
         self._on_frame = on_frame
         self._file = file
         self._file_read_ms = 0
-        self._clock = Clock(clock_ms)
+        self._clock = SimulationClock(clock_ms)
         # The last call of `poll`; the first one without a gap; when the collector first answered.
         self._polled_ms = self._listens_ms = self._served_ms = self.now_ms()
         self._address = None  # of the collector that was found

@@ -85,7 +85,7 @@ class KnownNode:
         return self.stated != self.known
 
 
-class Reads:
+class ClientReads:
     """`send(message, now_ms)` sends a frame and returns its length. `new_request()` returns a new
     number for a request."""
 

@@ -5,7 +5,7 @@ There are two more kinds of datagrams than in `collector.protocol`. Both are sig
 | kind | way | content |
 |---|---|---|
 | ACT | host -> nodes | what to do, such as `["kill", 3, 10]` |
-| STATE | nodes -> host | a `State`: when it changes, and every 200 ms |
+| STATE | nodes -> host | a `SimulationState`: when it changes, and every 200 ms |
 
 The collector of simulated nodes, tools/demo/collector.py, takes an ACT and does it.
 """
@@ -27,7 +27,7 @@ EVERY_MS = 200  # between two STATEs; on a busy computer, the nodes' time passes
 HOLDS_MS = 2500  # without a STATE for so long, time goes on without the nodes
 
 
-class State(NamedTuple):
+class SimulationState(NamedTuple):
     """`ms`: the nodes' time. `speed`: how many seconds pass there in one of ours; 0: none.
     `nodes`: {id: parts of the node, None: it has no power}."""
 
@@ -41,7 +41,7 @@ class State(NamedTuple):
         return protocol.signed(signer, STATE, name, bytes(protocol.NONCE_SIZE), 0, said)
 
     @classmethod
-    def read(cls, datagram: bytes, signer, name: bytes) -> "State | None":
+    def read(cls, datagram: bytes, signer, name: bytes) -> "SimulationState | None":
         """Decode a datagram; None if it is damaged, not signed, or not for the client `name`."""
         end = len(datagram) - TAG_SIZE
         if datagram[protocol.HEAD_SIZE :][: len(name)] != name or end < protocol.CONTENT_AT:
@@ -66,7 +66,7 @@ class SimulationControl:
         return self.state is not None
 
     @property
-    def state(self) -> State | None:
+    def state(self) -> SimulationState | None:
         return self._link.client.subscription.state
 
     def kill(self, node: int, lasts_s: int = 0) -> None:
@@ -102,18 +102,18 @@ class SimulationControl:
         self._link.send(self._link.client.subscription.signed(ACT, json.dumps(words).encode()))
 
 
-class Clock:
+class SimulationClock:
     """A clock that follows the time of simulated nodes: it is slow or stands still as they do. So
     no timeout passes meanwhile. `ours()`: ms of this computer, for real boards."""
 
     def __init__(self, ours: Callable[[], int]):
         self._ours = ours
-        self._state: State | None = None
+        self._state: SimulationState | None = None
         self._heard_ms = 0  # when the state came, by `ours`
         self._ahead_ms = 0  # of this clock, compared to the nodes' time
         self._last_ms = 0
 
-    def synchronize(self, state: State | None) -> None:
+    def synchronize(self, state: SimulationState | None) -> None:
         """Take the newest state; None: there is none."""
         if state is None or state is self._state:
             return

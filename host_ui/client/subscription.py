@@ -67,7 +67,8 @@ class Subscription:
                 self.denied = self.rejection
         elif kind == simulated.STATE:
             self.state = (
-                simulated.State.read(datagram, self._authenticator, self.name) or self.state
+                simulated.SimulationState.read(datagram, self._authenticator, self.name)
+                or self.state
             )
         elif kind == protocol.PROVE and self.challenged(datagram):
             self._due_ms = now_ms

@@ -121,7 +121,7 @@ class _Trusted(SecretRing):
         return bytearray(frame)
 
 
-class Writer:
+class RecordingWriter:
     """Creates the file `path`, and writes `chunks` (bytes). Raises RecordingError, also if the file
     exists."""
 

@@ -15,7 +15,15 @@ from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.recording import Item, Note, Recording, Unpacker, Writer, header, pack
+from raftnow.host_ui.model.recording import (
+    Item,
+    Note,
+    Recording,
+    RecordingWriter,
+    Unpacker,
+    header,
+    pack,
+)
 from raftnow.host_ui.model.roles import Roles
 from raftnow.raft.auth import cluster_hash
 
@@ -131,10 +139,10 @@ class Live(History):
     def last_ms(self) -> int:
         return max(self._last_ms, self._now_ms)
 
-    def record(self, path: str) -> Writer:
+    def record(self, path: str) -> RecordingWriter:
         """Create the file `path`, and record in it what is kept and what follows. The caller closes
         it. Raises RecordingError; so may all methods that take items from then on."""
-        self._writers.append(Writer(path, self.written()))
+        self._writers.append(RecordingWriter(path, self.written()))
         return self._writers[-1]
 
     def follow(self, link: Link, now_ms: int) -> None:

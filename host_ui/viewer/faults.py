@@ -37,7 +37,7 @@ from raftnow.host_ui.viewer.qt import not_null
 HELP = "Choose a fault. You can change it below, for example: mute 3 30% for 10 s"
 
 
-class Faults(Banner):
+class FaultBanner(Banner):
     """`window`: a host_ui.viewer.window.Window. `simulated`: a
     host_ui.client.simulated.SimulationControl; false if the nodes are real."""
 

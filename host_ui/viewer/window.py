@@ -46,14 +46,14 @@ from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import counted
 from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.recording import SUFFIX, Recording, RecordingError, Writer
+from raftnow.host_ui.model.recording import SUFFIX, Recording, RecordingError, RecordingWriter
 from raftnow.host_ui.model.timeline import History, Live, Replay
 from raftnow.host_ui.viewer import tables, theme
 from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.docks import Docks, is_seen
 from raftnow.host_ui.viewer.events import KINDS, Events, Frames, clock_time, news
-from raftnow.host_ui.viewer.faults import Faults
+from raftnow.host_ui.viewer.faults import FaultBanner
 from raftnow.host_ui.viewer.form import Form
 from raftnow.host_ui.viewer.invariants import InvariantBanner
 from raftnow.host_ui.viewer.keys import FILE, HELP, LESSON, MENUS, NODE, TIME, VIEW, Row, sheet
@@ -179,7 +179,7 @@ class Window(QMainWindow):
     def _make_panels(self, lesson: str) -> None:
         model, wall_ms = self.player.model, self.history.wall_ms
         self.topology = TopologyView(model)
-        self.faults = Faults(self, self._simulated)
+        self.faults = FaultBanner(self, self._simulated)
         self.invariants = InvariantBanner(self.player, self._hold_at, self._explain)
         self.error_banner = Banner("error")
         self.store = Table("stores of the nodes")
@@ -490,7 +490,7 @@ class Window(QMainWindow):
         path = self.recordings / time.strftime("raftnow-%Y%m%d-%H%M%S-alarm" + SUFFIX)
         try:
             self.recordings.mkdir(parents=True, exist_ok=True)
-            Writer(str(path), self.history.written()).close()
+            RecordingWriter(str(path), self.history.written()).close()
             text = f"alarm: recorded in {path}"
         except (OSError, RecordingError) as error:
             text = f"the alarm could not be recorded: {error}"
@@ -513,7 +513,7 @@ class Window(QMainWindow):
         path, _ = QFileDialog.getSaveFileName(self, "Save recording", "", RECORDINGS, options=never)
         try:
             if path:
-                Writer(path.removesuffix(SUFFIX) + SUFFIX, self.history.written()).close()
+                RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, self.history.written()).close()
         except RecordingError as error:
             self.complain(str(error))
 

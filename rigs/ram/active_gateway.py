@@ -51,12 +51,14 @@ for n in range(_PLACES):
 before = used()
 from raftnow.firmware.gateway import gateway  # noqa: E402
 
-settings = gateway.Settings({"wifi": "Home", "broker": "10.0.0.5"}, "demo")
+settings = gateway.GatewaySettings({"wifi": "Home", "broker": "10.0.0.5"}, "demo")
 part = gateway.Gateway(replica, None, neighbours, settings, None)
 each = used() - before
 from raftnow.firmware.gateway.entities import BrokerConnection  # noqa: E402
 
-connection = BrokerConnection(replica, neighbours, settings, StubBroker(), gateway.Writer(replica))
+connection = BrokerConnection(
+    replica, neighbours, settings, StubBroker(), gateway.GatewayWriter(replica)
+)
 for _ in range(_TURNS):
     now_ms += 10
     connection.poll(now_ms)

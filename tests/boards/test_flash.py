@@ -433,14 +433,14 @@ def test_a_setting_that_no_board_takes_is_named_before_any_gets_it(tmp_path):
     file = tmp_path / "cluster.toml"
     Cluster.create("garden", [], settings={"led": 99}).save(file)
     before = file.read_bytes()
-    board = provision.Identity("0123456789ab", "")
+    board = provision.BoardIdentity("0123456789ab", "")
     with pytest.raises(ClusterError, match="cluster.toml: led is an integer of"):
         flash.Flasher(file, FakeReporter())._assign([board])
     assert file.read_bytes() == before
 
 
 def test_neighbours_clusters_have_names_and_networks_of_their_own(tmp_path):
-    board = provision.Identity("0123456789ab", "")
+    board = provision.BoardIdentity("0123456789ab", "")
     mine, other = (
         flash.Flasher(tmp_path / name, FakeReporter())._assign([board])
         for name in ("mine", "other")
@@ -478,7 +478,7 @@ def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(flashed_
 
 def test_all_members_at_once_do_not_become_collectors(tmp_path):
     file = tmp_path / "cluster.toml"
-    identities = [provision.Identity("0123456789a%d" % number, "") for number in range(3)]
+    identities = [provision.BoardIdentity("0123456789a%d" % number, "") for number in range(3)]
     flash.Flasher(file, FakeReporter())._assign(identities)
     flash.Flasher(file, FakeReporter(), role="collector")._assign(identities)
     assert [board.role for board in Cluster.load(file).boards] == ["node"] * 3
@@ -589,5 +589,5 @@ def test_a_board_does_not_choose_where_its_files_are_saved(tmp_path):
 
     run = flash.Flasher(tmp_path / "deep" / "cluster.toml", FakeReporter())
     with pytest.raises(BoardError, match="leads out of"):
-        run._save(Thief(), provision.Identity("0123456789ab", ""))
+        run._save(Thief(), provision.BoardIdentity("0123456789ab", ""))
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]

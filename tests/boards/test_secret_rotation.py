@@ -19,7 +19,7 @@ from tests.waiting import WAIT_S, wait_until
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
 
-class Writer(threading.Thread):
+class BackgroundWriter(threading.Thread):
     """A program that writes all the time. Nobody gives it the new secret."""
 
     def __init__(self, cluster):
@@ -58,7 +58,7 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
             command = ["cluster", "rotate-secret", "--cluster", str(file), *words]
             return CliRunner().invoke(cli.app, command)
 
-        with Writer(Cluster.load(file)) as writer:
+        with BackgroundWriter(Cluster.load(file)) as writer:
             # Node 4 is stolen when it has the next secret.
             for ports, lost, left in (
                 (["node4"], (), "new secret yet: 1, 2, 3."),

@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import export
-from raftnow.host_ui.model.recording import Note, Recording, Writer, header, pack
+from raftnow.host_ui.model.recording import Note, Recording, RecordingWriter, header, pack
 from raftnow.host_ui.model.timeline import load_history
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import APPEND, COMMAND, NOOP
@@ -22,7 +22,7 @@ MAC = bytes.fromhex("020000000007")
 
 
 def recording(path, items):
-    Writer(path, [header(cluster_hash(CLUSTER), WALL_MS), *map(pack, items)]).close()
+    RecordingWriter(path, [header(cluster_hash(CLUSTER), WALL_MS), *map(pack, items)]).close()
     return str(path)
 
 

@@ -15,8 +15,8 @@ from raftnow.host_ui.model.recording import (
     Note,
     Recording,
     RecordingError,
+    RecordingWriter,
     Unpacker,
-    Writer,
     header,
     pack,
 )
@@ -58,7 +58,7 @@ def items():
 def file(tmp_path, items):
     """A recording of `items`, from the first one on."""
     path = tmp_path / "one.raftlog"
-    Writer(path, [HEADER, *map(pack, items)]).close()
+    RecordingWriter(path, [HEADER, *map(pack, items)]).close()
     return path
 
 
@@ -165,15 +165,15 @@ def test_a_file_that_is_not_a_recording_is_rejected(tmp_path, content, words):
 def test_an_existing_file_is_not_overwritten(file):
     before = file.read_bytes()
     with pytest.raises(RecordingError, match="exists already"):
-        Writer(file)
+        RecordingWriter(file)
     assert file.read_bytes() == before
     with pytest.raises(RecordingError, match="cannot write"):
-        Writer(file / "below")
+        RecordingWriter(file / "below")
 
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="there is no /dev/full here")
 def test_a_full_disk_is_an_error_in_words(tmp_path):
-    writer = Writer(tmp_path / "full.raftlog")
+    writer = RecordingWriter(tmp_path / "full.raftlog")
     full = os.open("/dev/full", os.O_WRONLY)
     os.dup2(full, writer._file.fileno())
     os.close(full)
@@ -184,7 +184,7 @@ def test_a_full_disk_is_an_error_in_words(tmp_path):
 def test_time_does_not_go_back(tmp_path):
     path = tmp_path / "back.raftlog"
     notes = [Note(at_ms, None, "x") for at_ms in (10, 20, 15, 20, 30)]
-    Writer(path, [HEADER, *map(pack, notes)]).close()
+    RecordingWriter(path, [HEADER, *map(pack, notes)]).close()
     assert [event.at_ms for event in load_history(path).events] == [10, 20, 20, 30]
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from raftnow.host_ui.model import timeline
 from raftnow.host_ui.model.model import SILENT, Model
-from raftnow.host_ui.model.recording import Writer
+from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
 from tests.model.test_recording import play, straight
 from tests.random_recording import CLUSTER, RandomRecording, state
@@ -34,7 +34,7 @@ def live(items):
 @pytest.fixture
 def replay(tmp_path, live):
     path = tmp_path / "one.raftlog"
-    Writer(path, live.written()).close()
+    RecordingWriter(path, live.written()).close()
     return load_history(path)
 
 

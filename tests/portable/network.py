@@ -23,7 +23,7 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.proposals import Proposals
-from raftnow.raft.reads import Reads
+from raftnow.raft.reads import ReadQueue
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import FRAME_MAX, Codec
 
@@ -91,7 +91,7 @@ class Member:
         kept = self.durable
         self.raft.restore(kept["term"], kept["vote"], kept["entries"], kept["snapshot"])
         self.proposals = Proposals(self.raft)
-        self.reads = Reads(self.raft)
+        self.reads = ReadQueue(self.raft)
         self.codec = Codec(1, SecretRing(SECRET), me, 1, 1)
         self.applied = []
 

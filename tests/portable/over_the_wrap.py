@@ -5,7 +5,7 @@ tests/test_official.py runs it on the chip's interpreter, and lets it begin shor
 
 import time
 
-from raftnow.firmware.clock import Clock
+from raftnow.firmware.clock import MonotonicClock
 from raftnow.raft.kvstore import set_command
 from tests.portable.network import LONG_MS, Network
 
@@ -15,7 +15,7 @@ assert time.ticks_add(0, -1) == (1 << 30) - 1
 first = time.ticks_ms()
 network = Network()
 network.elect(1)
-clock = Clock()
+clock = MonotonicClock()
 ahead_ms = network.now_ms  # of the clock: it took time to elect
 writes = 0
 while not LONG_MS < time.ticks_ms() < first:

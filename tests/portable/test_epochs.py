@@ -1,7 +1,7 @@
 """Frame numbers run out after 12 days, and encryption must not use one twice. So a node begins a
 new epoch before."""
 
-from raftnow.collector.finder import Finder
+from raftnow.collector.finder import ChannelFinder
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import COMMITTED, LEADER
 from tests.portable.testbed import SECRET, FakeRadio, Testbed
@@ -85,7 +85,7 @@ def test_a_collector_begins_new_epochs_too():
     radio.channel = 1
     for go in (None, lambda channel: None):
         epochs.clear()
-        finder = Finder((1,), SECRET, 0, radio, bytes, 0, go, go)
+        finder = ChannelFinder((1,), SECRET, 0, radio, bytes, 0, go, go)
         for now_ms in range(0, 2 * END_MS, 2**19):  # an epoch ends 2**20 ms before END_MS
             finder.tick(now_ms)
         assert epochs == {0, 1, 2}

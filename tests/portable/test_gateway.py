@@ -3,7 +3,13 @@
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
 from raftnow.firmware.gateway.entities import identifier, key_of, level, typed
-from raftnow.firmware.gateway.gateway import ACTIVE, NO_ROUTER, REJECTED, Settings, read_status
+from raftnow.firmware.gateway.gateway import (
+    ACTIVE,
+    NO_ROUTER,
+    REJECTED,
+    GatewaySettings,
+    read_status,
+)
 from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import BUSY, COMMITTED
@@ -329,7 +335,7 @@ def test_keys_come_back_from_topics():
 
 def test_settings_say_what_is_wrong():
     good = {"wifi": "Home", "broker": "10.0.0.5"}
-    assert Settings(good, "demo").port == 1883
+    assert GatewaySettings(good, "demo").port == 1883
     wrong = {
         "broker": "homeassistant.local",
         "port": 8883,
@@ -340,8 +346,8 @@ def test_settings_say_what_is_wrong():
     for name in wrong:
         values = dict(good)
         values[name] = wrong[name]
-        raises(ConfigError, Settings, values, "demo")
-    raises(ConfigError, Settings, good | {"entities": {"lamp": {"component": "#"}}}, "demo")
+        raises(ConfigError, GatewaySettings, values, "demo")
+    raises(ConfigError, GatewaySettings, good | {"entities": {"lamp": {"component": "#"}}}, "demo")
 
 
 def test_a_key_is_set_while_nobody_looks():

@@ -2,7 +2,7 @@
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
-from raftnow.firmware.faults import Faults
+from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.airtime import FAST
 from raftnow.firmware.storage.journal import Journal
@@ -74,7 +74,7 @@ class DriverNode:
         testbed = self.testbed
         faults = None
         if self.config.faults:
-            faults = Faults(
+            faults = FaultyRadio(
                 self.radio,
                 lambda: testbed.now_ms,
                 lambda n: testbed.now_ms * 7 % n,

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from raftnow.collector.finder import Finder
+from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.radio.neighbours import Neighbours, decode
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.kvstore import set_command
@@ -17,8 +17,8 @@ SECRET = bytes.fromhex(SECRET_HEX)
 
 
 class Caller:
-    """A collector with its Finder. Its router has put it on `channel`; or it `is_free` to use the
-    channel of the nodes. `secret`: of the cluster."""
+    """A collector with its ChannelFinder. Its router has put it on `channel`; or it `is_free` to
+    use the channel of the nodes. `secret`: of the cluster."""
 
     def __init__(self, world, channel, secret=SECRET, is_free=False):
         self.world = world
@@ -28,7 +28,7 @@ class Caller:
         discovery_key = SecretRing(secret).discovery_key(0)
         name = (cluster_hash(CLUSTER),)
         goes = (self.move, self.move) if is_free else (None, None)
-        self.finder = Finder(name, discovery_key, 0, self, os.urandom, self.now_ms(), *goes)
+        self.finder = ChannelFinder(name, discovery_key, 0, self, os.urandom, self.now_ms(), *goes)
         self.on = True
         self.tick(None)
 

@@ -33,12 +33,12 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.sessions import Sessions
-from raftnow.raft.state import State
+from raftnow.raft.state import RaftState
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.campaign import fuzz
 from raftnow.tools.sim.checks import Checks, Violation
-from raftnow.tools.sim.faults import Faults, settle
+from raftnow.tools.sim.faults import RandomFaults, settle
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
 from tests.sim.test_sim import led, printed, write
@@ -47,7 +47,7 @@ from tests.sim.test_sim import led, printed, write
 def swarm(nodes, seeds=range(1, 60), settings=None):
     for seed in seeds:
         world = World(seed, nodes, settings=settings)
-        Faults(world, 20)
+        RandomFaults(world, 20)
         world.run_until(20_000)
         settle(world)
 
@@ -395,7 +395,7 @@ def test_a_leader_that_stood_still_for_500_ms_returns_no_old_data(seed):
 
 
 def test_caught_an_app_that_only_a_leader_without_a_majority_wanted(monkeypatch):
-    append = State.append
+    append = RaftState.append
 
     def hasty(state, entry):
         state.sessions.apply(0, entry[1] if entry[1] == SHARED else NOOP, entry[2])
@@ -411,5 +411,5 @@ def test_caught_an_app_that_only_a_leader_without_a_majority_wanted(monkeypatch)
         world.run(1500)
 
     play()
-    monkeypatch.setattr(State, "append", hasty)
+    monkeypatch.setattr(RaftState, "append", hasty)
     caught("apps", play)

@@ -10,7 +10,7 @@ from PyQt6.QtGui import QFontDatabase
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
 from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model.recording import Writer
+from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Live, load_history
 from raftnow.host_ui.viewer import events, theme
 from raftnow.host_ui.viewer.docks import is_seen
@@ -105,7 +105,7 @@ def test_the_health_of_nodes_is_also_in_a_recording(window, qtbot, cluster, tmp_
     qtbot.waitUntil(lambda: node_fact(window, 3, "app") not in (None, "·"))
     assert int(node_fact(window, 3, "signal, dBm")) < 0 and node_fact(window, 3, "lost, %") == "0"
     assert int(node_fact(window, 3, "memory, KiB")) > 0
-    Writer(tmp_path / "one.raftlog", window.history.written()).close()
+    RecordingWriter(tmp_path / "one.raftlog", window.history.written()).close()
     assert load_history(tmp_path / "one.raftlog").model.nodes[3].wear["years"] == 1
 
 

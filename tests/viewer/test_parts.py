@@ -3,7 +3,7 @@
 import pytest
 from PyQt6.QtCore import Qt
 
-from raftnow.host_ui.client.simulated import State
+from raftnow.host_ui.client.simulated import SimulationState
 from raftnow.tools.demo.demo import Demo
 from tests.viewer.test_viewer import open_window  # noqa: F401
 
@@ -53,8 +53,10 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monk
         return shown(window, 2, "lamp", 2, "level")
 
     # A busy host may not paint while a short click lasts, so look at all that the viewer receives.
-    received, read = [], State.read
-    monkeypatch.setattr(State, "read", lambda *how: received.append(read(*how)) or received[-1])
+    received, read = [], SimulationState.read
+    monkeypatch.setattr(
+        SimulationState, "read", lambda *how: received.append(read(*how)) or received[-1]
+    )
     lit = {"kind": "lamp", "pin": 2, "level": 1}
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: any(lit in state.nodes[2] for state in received))

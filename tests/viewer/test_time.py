@@ -6,7 +6,7 @@ from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QFileDialog
 from typer.testing import CliRunner
 
-from raftnow.host_ui.model.recording import Recording, Writer
+from raftnow.host_ui.model.recording import Recording, RecordingWriter
 from raftnow.host_ui.model.timeline import Replay, load_history
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.window import Window
@@ -111,7 +111,7 @@ def test_a_recording_is_shown_as_it_was(recorded, qtbot, tmp_path, monkeypatch):
 @pytest.mark.slow
 def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypatch):
     path = tmp_path / "one.raftlog"
-    Writer(path, recorded.history.written()).close()
+    RecordingWriter(path, recorded.history.written()).close()
     (tmp_path / "two.raftlog").write_text("a shopping list")
     chosen = iter([path, tmp_path / "two.raftlog", ""])
     monkeypatch.setattr(QFileDialog, "getOpenFileName", lambda *_: (str(next(chosen)), ""))

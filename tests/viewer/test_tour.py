@@ -8,7 +8,7 @@ from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.world import World
 
 
-class Faults:
+class FakeFaults:
     def __init__(self, world):
         self._acts = {"kill": world.crash, "start": world.restart}
         self.part, self.heal = world.partition, world.heal
@@ -32,7 +32,7 @@ def begin(world, recorder, offers=True):
     def write(node, value):
         world.propose(node, set_command(0, value))
 
-    return Tour(recorder.live.model, world.now_ms, write, Faults(world) if offers else None)
+    return Tour(recorder.live.model, world.now_ms, write, FakeFaults(world) if offers else None)
 
 
 def happens(world, recorder, tour, limit_ms=9000):

@@ -100,8 +100,8 @@ class Flasher:
     # --- MicroPython ---
 
     def _make_ready(self, port, may_erase=True):
-        """See that MicroPython runs there with our firmware in it; its provision.Identity. Without
-        `may_erase`, raises BoardError if that would take the board's data."""
+        """See that MicroPython runs there with our firmware in it; its provision.BoardIdentity.
+        Without `may_erase`, raises BoardError if that would take the board's data."""
         self._reporter.info(port.name, "looking")
         is_saved = False
         with SerialBoard(port.name) as board:

@@ -10,7 +10,7 @@ import time
 
 import esp32
 
-from raftnow.firmware.clock import Clock
+from raftnow.firmware.clock import MonotonicClock
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.radio.espnow import EspNowRadio, random_below
@@ -74,7 +74,7 @@ driver = Driver(
     state_machine=Config(_OWN).new_state_machine(),
     identity=_Identity(),
     files=None,  # it has no app
-    clock_ms=Clock().now_ms,
+    clock_ms=MonotonicClock().now_ms,
     random_bytes=os.urandom,
     random_below=random_below,
     free_heap=gc.mem_free,

@@ -70,7 +70,7 @@ nvs.commit()
 """
 
 
-class Identity(NamedTuple):
+class BoardIdentity(NamedTuple):
     """What MicroPython says of its board."""
 
     chip: str  # its Wi-Fi MAC in hexadecimal digits
@@ -82,9 +82,9 @@ class Identity(NamedTuple):
 
 
 def identify(board):
-    """The Identity of a tools.boards.serial.SerialBoard."""
+    """The BoardIdentity of a tools.boards.serial.SerialBoard."""
     try:
-        identity = Identity(*json.loads(board.run(_IDENTIFY)))
+        identity = BoardIdentity(*json.loads(board.run(_IDENTIFY)))
         if re.fullmatch("[0-9a-f]{12}", identity.chip):
             return identity
     except (ValueError, TypeError):

@@ -6,7 +6,7 @@ from collections import deque
 
 from raftnow.collector.bridge import Collector
 from raftnow.host_ui.client.cluster import Cluster
-from raftnow.host_ui.client.simulated import ACT, EVERY_MS, State
+from raftnow.host_ui.client.simulated import ACT, EVERY_MS, SimulationState
 from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.demo.world import LiveWorld
@@ -75,7 +75,7 @@ class SimulatedCollector(Collector):
         if now_s >= self._show_at_s or (nodes, speed) != self._shown:
             self._shown = nodes, speed
             self._show_at_s = now_s + EVERY_MS / 1000
-            state = State(int(self._world.now_ms), speed, nodes)
+            state = SimulationState(int(self._world.now_ms), speed, nodes)
             for subscriber in self._subscribers:
                 self._tell(state.datagram(self._authenticator, subscriber.name), subscriber.address)
 

@@ -10,7 +10,7 @@ from random import Random
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.tools.sim.checks import Violation
 from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
-from raftnow.tools.sim.faults import Faults, settle
+from raftnow.tools.sim.faults import RandomFaults, settle
 from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.workers import workers
@@ -50,10 +50,10 @@ def prepare(
     transcript: list | None = None,
     only: str = "",
     new_world: Callable[..., World] = World,
-) -> tuple[World, Faults]:
-    """A World, and the Faults that will happen in it. `nodes` 0: the seed chooses. `transcript`: a
-    list that gets all actions (see World). `only`: see Faults. `new_world`: takes the arguments of
-    World."""
+) -> tuple[World, RandomFaults]:
+    """A World, and the RandomFaults that will happen in it. `nodes` 0: the seed chooses.
+    `transcript`: a list that gets all actions (see World). `only`: see RandomFaults. `new_world`:
+    takes the arguments of World."""
     options = drawn(seed, nodes)
     told = (seed, options["nodes"], seconds, only and " ONLY=" + only)
     world = new_world(
@@ -62,7 +62,7 @@ def prepare(
         replay="make sim SEED=%d NODES=%d SECONDS=%g%s" % told,
     )
     world.transcript = transcript
-    return world, Faults(world, seconds, only)
+    return world, RandomFaults(world, seconds, only)
 
 
 def broken_in(world: World, play: Callable[[], object]) -> Violation | None:
@@ -108,16 +108,18 @@ def run(
     """One run: faults for `seconds` of virtual time; then everything is repaired, and all nodes
     must become equal. Some seeds go on with an endurance phase (tools.sim.endurance).
 
-    `record`: the file for a recording. `only`: see Faults. Returns a dict for JSON. If a property
-    did not hold, `ok` is False, and `violation` has its name, the facts, the virtual time and the
-    command that shows it again. Raises RecordingError.
+    `record`: the file for a recording. `only`: see RandomFaults. Returns a dict for JSON. If a
+    property did not hold, `ok` is False, and `violation` has its name, the facts, the virtual time
+    and the command that shows it again. Raises RecordingError.
     """
     world, faults = prepare(seed, nodes, seconds, only=only)
     endurance = Endurance(world, endurance_seconds(seed, seconds, only))
     return play_run(world, faults, endurance, seconds, record)
 
 
-def play_run(world: World, faults: Faults, last_phase, seconds: float, record: str | None) -> dict:
+def play_run(
+    world: World, faults: RandomFaults, last_phase, seconds: float, record: str | None
+) -> dict:
     """Play a prepared run; see `run`. `last_phase` has `play()` and `expired`, as an Endurance."""
     first_nodes = len(world.nodes)
     if record:

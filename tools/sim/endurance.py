@@ -9,7 +9,7 @@ disappears, and one node is dead or unheard by the leader for the whole time."""
 from random import Random
 from types import SimpleNamespace
 
-from raftnow.collector.finder import Finder
+from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.membership import peers
 from raftnow.firmware.radio import channels
 from raftnow.raft.auth import SecretRing, cluster_hash
@@ -111,7 +111,9 @@ class Endurance:
         )
         discovery_key = SecretRing(config.secret).discovery_key(0)
         identity = [cluster_hash(config.cluster)], discovery_key, config.secret_number
-        finder = Finder(*identity, radio, self._random.randbytes, int(world.now_ms), None, None)
+        finder = ChannelFinder(
+            *identity, radio, self._random.randbytes, int(world.now_ms), None, None
+        )
         end_ms = world.now_ms + _COLLECTOR_MS
 
         def hear(frame):

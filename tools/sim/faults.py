@@ -43,7 +43,7 @@ _LATE_FRAMES = 40  # how many frames in a row may come late
 _LAST_VALUES = 1 << 24  # values from here on were never used before
 
 
-class Faults:
+class RandomFaults:
     """The faults of `world`, for `seconds` from now on. `kinds`: their names. `only`: names of
     kinds with commas between them, or "": then the seed chooses. Raises ValueError if there is no
     such kind."""
@@ -59,7 +59,7 @@ class Faults:
         self._quiet_until_us = 0  # until then, there are no random writes
         self.kinds = []
         sure = only.split(",") if only else ["replays", "jams", "successions"]
-        kinds = [name.removeprefix(_KIND) for name in vars(Faults) if name.startswith(_KIND)]
+        kinds = [name.removeprefix(_KIND) for name in vars(RandomFaults) if name.startswith(_KIND)]
         if not set(sure) <= set(kinds):
             raise ValueError("there are only these faults: " + ",".join(kinds))
         for name in kinds:

@@ -138,7 +138,7 @@ class MemoryNumbers:
 
 
 class MemoryIdentity:
-    """Instead of `firmware.membership.identity.Identity`."""
+    """Instead of `firmware.membership.identity.ChipIdentity`."""
 
     def __init__(self, chip, joined=False):
         self.chip = chip

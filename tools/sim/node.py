@@ -13,7 +13,7 @@ from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, FREE_IN_APP_CHUNK, A
 from raftnow.firmware.apps.current import AppManager
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
-from raftnow.firmware.faults import Faults
+from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.raft.auth import SecretRing, cluster_hash
@@ -335,7 +335,7 @@ class SimulatedNode:
         faults = None
         if self.config.faults:
             actions = partial(self._soon, self.world.stall), partial(self._soon, self.world.reset)
-            faults = Faults(
+            faults = FaultyRadio(
                 self, self.clock_ms, self.random_below, *actions, self.config.watchdog_s * 500
             )
         self.channel = self.identity.channel() or self.config.channel
