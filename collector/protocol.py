@@ -87,7 +87,7 @@ def kind_of(datagram):
 
 
 def find(cluster, name):
-    """A FIND datagram; `cluster`: hash of its title; `name`: of the client that asks."""
+    """A FIND datagram; `cluster`: hash of its network name; `name`: of the client that asks."""
     return head(FIND) + pack("<H", cluster) + name + bytes(6)
 
 

@@ -3,7 +3,7 @@
 from binascii import unhexlify
 
 from raftnow.firmware.config_values import ConfigError, pop_choice, pop_int, pop_string
-from raftnow.raft.auth import cluster_hash, title
+from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import const
 
 _GENERATIONS = const(8)  # after more recoveries of the cluster, this config is too old
@@ -12,9 +12,9 @@ LINKS = ("access point", "station", "serial")
 
 class CollectorSettings:
     """`link`: one of LINKS; `ssid`, `password`: of the network that it makes or joins; `clusters`:
-    the hashes of the cluster's titles, oldest generation first; `discovery_key`: 32 bytes, for
-    finding the nodes and recognising clients (raft.auth); `secret_number`; `udp_host`, `udp_port`:
-    where it listens.
+    the hashes of the cluster's network names, oldest generation first; `discovery_key`: 32 bytes,
+    for finding the nodes and recognising clients (raft.auth); `secret_number`; `udp_host`,
+    `udp_port`: where it listens.
 
     Removes the settings that it knows from `values`. Raises ConfigError.
     """
@@ -28,8 +28,8 @@ class CollectorSettings:
         name = pop_string(values, "cluster", 1, 40, "")
         if not name:
             raise ConfigError("cluster is missing: the name of the cluster")
-        titles = [title(name, 1 + i) for i in range(_GENERATIONS)]
-        self.clusters = tuple([cluster_hash(each) for each in titles])
+        network_names = [network_name(name, 1 + i) for i in range(_GENERATIONS)]
+        self.clusters = tuple([cluster_hash(each) for each in network_names])
         try:
             self.discovery_key = unhexlify(values.pop("discovery_key", ""))
         except (ValueError, TypeError):

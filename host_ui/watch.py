@@ -45,7 +45,7 @@ class Watch:
     def __init__(self, cluster: Cluster, record: str | None = None):
         self.link = Link.to(cluster)
         self.started_ms = self.link.now_ms()
-        self.live = Live(cluster.title, self.started_ms)
+        self.live = Live(cluster.network_name, self.started_ms)
         self._recording = self.live.record(record) if record else None
         self._shown = 0  # how many events were returned
 

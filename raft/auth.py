@@ -34,15 +34,15 @@ _FRAME_MAX = const(250)
 _DISCOVERY = const(16)  # added to the number of a secret: the seal for Discover and Announce
 
 
-def title(name: str, generation: int) -> str:
+def network_name(name: str, generation: int) -> str:
     """The name of a cluster on the air. `raftnow cluster recover` begins the next generation of a
     cluster, which has another name: nodes of the one before do not belong to it."""
     return name if generation == 1 else "%s#%d" % (name, generation)
 
 
 def cluster_hash(name: str) -> int:
-    """16 bits of SHA-256 over a cluster's title: with them, nodes ignore frames of other clusters
-    without any decryption."""
+    """16 bits of SHA-256 over a cluster's network name: with them, nodes ignore frames of other
+    clusters without any decryption."""
     digest = sha256(name.encode()).digest()
     return digest[0] | digest[1] << 8
 

@@ -94,7 +94,7 @@ class DemoCluster(Demo):
             nodes, seed=1, file=Path(self._folder.name, "cluster.toml"), settings=settings
         )
         self.name, self.secret, self.port = (
-            self.cluster.title,
+            self.cluster.network_name,
             self.cluster.secret,
             self.cluster.port,
         )

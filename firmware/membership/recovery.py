@@ -1,8 +1,8 @@
 """`raftnow cluster recover`: one node continues a cluster whose majority is gone for good.
 
-The recovered cluster is a new generation, and on the air it is another cluster (raft.auth.title).
-The node that continues keeps its log and is the only member at first. All others are let in as
-learners, with identities that nobody has had.
+The recovered cluster is a new generation, and on the air it is another cluster
+(raft.auth.network_name). The node that continues keeps its log and is the only member at first. All
+others are let in as learners, with identities that nobody has had.
 
 The lost nodes may come back after all, and would continue the old generation. So every node
 listens for later generations of its cluster. It gives up its own data and joins a later one as soon
@@ -11,7 +11,7 @@ as it has proof that this one has a leader (docs/decisions/17-generations.md).
 
 from raftnow.firmware.membership.peers import Peers
 from raftnow.raft import message as codes
-from raftnow.raft.auth import cluster_hash, title
+from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import const
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
@@ -60,7 +60,7 @@ class LaterGenerations:
         self._channels = channels
         self._chip = chip
         first = journal.generation
-        self._hashes = [cluster_hash(title(name, first + i)) for i in range(1, _KNOWN)]
+        self._hashes = [cluster_hash(network_name(name, first + i)) for i in range(1, _KNOWN)]
         self._probe = None  # made when a later generation is first heard: it takes memory
 
     def on_frame(self, length, now_ms):

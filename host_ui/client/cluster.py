@@ -18,7 +18,7 @@ from raftnow.firmware.radio.airtime import FAST
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
-from raftnow.raft.auth import SecretRing, title
+from raftnow.raft.auth import SecretRing, network_name
 from raftnow.raft.settings import Settings
 
 PATH = pathlib.Path("cluster.toml")
@@ -61,7 +61,8 @@ class Cluster:
     rate: str = FAST  # of the radio: a slower one reaches farther
     host: str = "127.0.0.1"  # address of the collector; "": look for it
     port: int = PORT
-    generation: int = 1  # counts how often the cluster was started from scratch (raft.auth.title)
+    # counts how often the cluster was started from scratch (raft.auth.network_name)
+    generation: int = 1
     faults: bool = False  # True: a host may cause faults on its boards
     secret_number: int = 0  # counts the changes of the secret, modulo 16
     # only while the secret is being rotated (tools.boards.secret_rotation)
@@ -85,9 +86,9 @@ class Cluster:
             self.ssid = name.encode(errors="ignore")[:32].decode(errors="ignore")
 
     @property
-    def title(self) -> str:
+    def network_name(self) -> str:
         """The name by which frames identify the cluster."""
-        return title(self.name, self.generation)
+        return network_name(self.name, self.generation)
 
     @classmethod
     def create(cls, name: str, nodes: Iterable[int], **settings) -> "Cluster":

@@ -85,7 +85,7 @@ def _date_back(heard, since_ms):
 
 
 class Link:
-    """Connects to `cluster` (its title) through the collector at `host`:`port`.
+    """Connects to `cluster` (its network name) through the collector at `host`:`port`.
 
     `host` "": look for the collector in the networks of this computer. `secret`: the cluster's, of
     16 to 64 bytes. `on_frame(frame)` gets each ReceivedFrame. `file`: the cluster file, to read a
@@ -133,7 +133,7 @@ class Link:
     def to(cls, cluster, on_frame=None):
         """The Link to `cluster`, a host_ui.client.cluster.Cluster."""
         at = cluster.host, cluster.port
-        return cls(*at, cluster.title, cluster.secret, on_frame, cluster.path)
+        return cls(*at, cluster.network_name, cluster.secret, on_frame, cluster.path)
 
     def __enter__(self):
         return self

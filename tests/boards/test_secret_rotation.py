@@ -76,7 +76,7 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
             wait_until(lambda: writer.written[-1] > changed + 1)
         gaps = [b - a for a, b in zip(writer.written, writer.written[1:], strict=False)]
         print("longest gap %.1f s, %d writes" % (max(gaps), len(gaps)))
-        with Link(stolen.host, stolen.port, stolen.title, stolen.secret) as thief:
+        with Link(stolen.host, stolen.port, stolen.network_name, stolen.secret) as thief:
             with pytest.raises(LinkError, match="wrong secret"):
                 thief.wait_leader(10)
         for node in (1, 2, 3):

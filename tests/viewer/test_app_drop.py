@@ -22,7 +22,7 @@ def test_a_file_that_is_dropped_runs_on_all_nodes(open_window, qtbot, tmp_path):
     app = tmp_path / "count.py"
     with Demo(3, file=tmp_path / "cluster.toml") as running:
         cluster = running.cluster
-        window = open_window(cluster.port, cluster.secret, cluster.title, load=load)
+        window = open_window(cluster.port, cluster.secret, cluster.network_name, load=load)
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
         app.write_text("x = = 1\n")
         drop(window, app)

@@ -51,7 +51,7 @@ def add_collector(demo, name, link, **options):
 
 def reach(demo, port, host="127.0.0.1"):
     cluster = demo.cluster
-    return Link(host, port, cluster.title, cluster.secret)
+    return Link(host, port, cluster.network_name, cluster.secret)
 
 
 def write(link, value):

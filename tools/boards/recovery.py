@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from raftnow.firmware.admin import MEMBERS
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.auth import cluster_hash, title
+from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import STALE, STATUS, VOTER
 from raftnow.tools.boards import BoardError
 
@@ -95,9 +95,9 @@ def warnings(found):
 
 def next_generation(cluster):
     """The number of the next generation. Its hash in frames differs from that of all before."""
-    used = {cluster_hash(title(cluster.name, n)) for n in range(1, cluster.generation + 1)}
+    used = {cluster_hash(network_name(cluster.name, n)) for n in range(1, cluster.generation + 1)}
     number = cluster.generation + 1
-    while cluster_hash(title(cluster.name, number)) in used:
+    while cluster_hash(network_name(cluster.name, number)) in used:
         number += 1
     return number
 

@@ -57,9 +57,9 @@ class BrowserDemo:
         self.world = LiveWorld(self.cluster, SEED, self._output.add)
         cable: list[End] = []
         self._collector = SimulatedCollector(self.cluster, self.world, End(cable))
-        title, secret = self.cluster.title, self.cluster.secret
-        self._link = Link("here", 0, title, secret, udp=End(cable))
-        self._live = Live(title, self._link.now_ms())
+        network_name, secret = self.cluster.network_name, self.cluster.secret
+        self._link = Link("here", 0, network_name, secret, udp=End(cable))
+        self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, perform)
         self._refresh_s = 0.0
 

@@ -62,7 +62,7 @@ class SimulatedCollector(Collector):
     signed = (*Collector.signed, ACT)
 
     def __init__(self, cluster: Cluster, world: LiveWorld, udp):
-        names = [cluster_hash(cluster.title)]
+        names = [cluster_hash(cluster.network_name)]
         super().__init__(CollectorRadio(world), udp, cluster.discovery_key, names, os.urandom)
         self._world = world
         self._shown: tuple[dict, float] | None = None  # the nodes and the speed, as last sent

@@ -26,7 +26,7 @@ def is_running(cluster_file: Path) -> bool:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.settimeout(ANSWER_S)
             probe.connect((cluster.host, cluster.port))
-            probe.send(protocol.find(cluster_hash(cluster.title), bytes(protocol.NAME_SIZE)))
+            probe.send(protocol.find(cluster_hash(cluster.network_name), bytes(protocol.NAME_SIZE)))
             return protocol.kind_of(probe.recv(protocol.DATAGRAM_MAX)) == protocol.PROVE
     except (ClusterError, OSError):  # there is no such file, or nothing answers at the port
         return False
