@@ -6,7 +6,8 @@ leader for such an index.
 
 The index is the highest that the leader has sent to anybody, not its commit index: a follower may
 have told a client of an entry that this leader does not yet know to be committed (docs/protocol.md,
-rule 6). With a lease the leader need not wait: a majority has promised to elect nobody (rule 5).
+read index). With a lease the leader need not wait: a majority has promised to elect nobody (leader
+lease rule).
 """
 
 from raftnow.raft import acks

@@ -2,7 +2,7 @@
 last channel of its cluster.
 
 "Joined" is saved in NVS, apart from the journal. So a node notices if its journal was lost. Then
-it may have forgotten its votes, and must not act like a new node (rule 7).
+it may have forgotten its votes, and must not act like a new node (node identity rule).
 """
 
 from binascii import crc32

@@ -8,8 +8,8 @@
 
 An identity is (id, incarnation), and belongs to one journal. If a node has no journal, a damaged
 one, or that of another chip (a copied image), it may have forgotten votes and acks that the others
-count on. So it must not vote with that identity again (rule 7). Each node tells its state in
-HELLO.
+count on. So it must not vote with that identity again (node identity rule). Each node tells its
+state in HELLO.
 
 Recorded frames do not get here (firmware.membership.peers). So a recorded HELLO neither counts as a
 new node nor makes the leader admit a node.

@@ -6,7 +6,7 @@ others are let in as learners, with identities that nobody has had.
 
 The lost nodes may come back after all, and would continue the old generation. So every node
 listens for later generations of its cluster. It gives up its own data and joins a later one as soon
-as it has proof that this one has a leader (docs/decisions/17-generations.md).
+as it has proof that this one has a leader (docs/decisions/cluster-generations.md).
 """
 
 from raftnow.firmware.membership.peers import Peers

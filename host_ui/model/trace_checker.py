@@ -102,7 +102,8 @@ class TraceChecker:
                 _bound(self.reads)
             return ()
         if message.incarnation == 0:
-            return ()  # a node without identity, which does not count (docs/protocol.md, rule 7)
+            # A node without identity, which does not count (docs/protocol.md, node identity).
+            return ()
         self.frames += 1
         self._is_in(message.term, source)
         if message.type in _CLAIMS:

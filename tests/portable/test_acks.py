@@ -430,7 +430,7 @@ def lacks(network, who, index, acked_seq=None):
 
 
 def test_a_retransmission_carries_no_more_than_what_was_broadcast():
-    """A read waits only for the highest index that was broadcast (rule 6)."""
+    """A read waits only for the highest index that was broadcast (read index rule)."""
     network = with_leader()
     for who in (2, 3, 4):
         network[1].followers[name(who)].catch_up_index = 99

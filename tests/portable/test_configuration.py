@@ -67,7 +67,7 @@ def test_a_frame_with_a_malformed_configuration_is_dropped():
 
 
 def test_a_removed_id_keeps_its_incarnation():
-    """Rule 7: the highest ever used of each id, also of those that are no members."""
+    """Node identity rule: the highest ever used of each id, also of those that are no members."""
     first = Configuration([(1, 1, VOTER, 11), (2, 4, VOTER, 22)])
     after = first.changed(2, 4, REMOVED, 22)
     assert after.find(2) == (4, REMOVED, 22) and not after.contains(identity(2, 4))

@@ -204,7 +204,7 @@ def test_a_minority_elects_nobody_and_its_term_does_not_climb():
 
 
 def test_a_pre_vote_is_no_vote():
-    """Rule 3: pre-votes never count for anything but pre-votes."""
+    """Pre-vote rule: pre-votes never count for anything but pre-votes."""
     network = Network()
     network.tick(300, [1])
     requests = list(network.frames)

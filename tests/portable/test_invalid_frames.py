@@ -1,5 +1,5 @@
-"""Rule 10: a node ignores what no correct member can have sent, and its log never grows beyond a
-limit."""
+"""Frame validation rule: a node ignores what no correct member can have sent, and its log never
+grows beyond a limit."""
 
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (

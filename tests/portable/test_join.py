@@ -42,7 +42,7 @@ def test_a_majority_waits_a_moment_for_the_other_nodes():
 
 
 def test_a_recorded_hello_does_not_count_as_a_new_node():
-    """Rule 2. It may be from before the cluster began."""
+    """Replay protection rule. It may be from before the cluster began."""
     testbed = Testbed(**QUICK)
     testbed.boot(1)
     testbed.run(200)

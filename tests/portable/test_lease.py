@@ -1,4 +1,4 @@
-"""Leases (thesis 6.4.1; rules 4 and 5): one test a rule.
+"""Leases (thesis 6.4.1; restart vote delay and leader lease rules): one test a rule.
 
 The leader's clock and the followers' are the table's, so every moment is exact to the millisecond.
 """
@@ -131,7 +131,8 @@ def test_it_counts_from_the_oldest_heartbeat_in_the_majority():
 
 
 def test_only_acks_that_promise_count():
-    """Rule 5: an ack without that flag comes from a node that cannot keep such a long promise."""
+    """Leader lease rule: an ack without that flag comes from a node that cannot keep such a long
+    promise."""
     network = with_leader()
     heartbeat(network)
     seq = network[1].append_seq
@@ -141,7 +142,8 @@ def test_only_acks_that_promise_count():
 
 
 def test_a_promise_longer_than_it_keeps_is_not_given():
-    """After a reboot a node is silent for its own longest promise only (rules 4 and 5)."""
+    """After a reboot a node is silent for its own longest promise only (restart vote delay and
+    leader lease rules)."""
     network = with_leader()
     short = Settings(election_min_ms=100, heartbeat_ms=50)
     network.members[2] = Member(2, network.voters, network.members[2].durable, short)
@@ -171,7 +173,8 @@ def test_an_answer_to_an_old_term_promises_nothing():
 
 
 def test_it_is_void_from_before_timeout_now():
-    """Rule 5; etcd-io/raft #99: the successor campaigns at once, whatever was promised."""
+    """Leader lease rule; etcd-io/raft #99: the successor campaigns at once, whatever was
+    promised."""
     network = with_leader()
     hear(network, answers(network, heartbeat(network), 2, 3))
     assert network[1].has_lease()
@@ -200,7 +203,7 @@ def test_it_stays_void_for_the_rest_of_the_term_when_the_transfer_is_given_up():
 
 
 def test_it_is_void_when_the_members_change_until_later_heartbeats_are_answered():
-    """Rule 5: earlier answers say nothing about the new majority."""
+    """Leader lease rule: earlier answers say nothing about the new majority."""
     network = with_leader(4)
     before = heartbeat(network)
     hear(network, answers(network, before, 2, 3))
@@ -244,7 +247,8 @@ def test_a_promise_holds_from_when_the_heartbeat_came():
 
 
 def test_a_rebooted_voter_is_silent_for_the_longest_promise():
-    """Rule 4: it forgot what it promised. No vote, no pre-vote, no vote for a successor."""
+    """Restart vote delay rule: it forgot what it promised. No vote, no pre-vote, no vote for a
+    successor."""
     for flags in (0, PRE_VOTE, TRANSFER):
         network = with_leader()
         answers(network, heartbeat(network), 2)
@@ -256,7 +260,7 @@ def test_a_rebooted_voter_is_silent_for_the_longest_promise():
 
 
 def test_a_rebooted_voter_does_not_take_over_either():
-    """Rule 4: 'does not vote for itself, transfer votes included'."""
+    """Restart vote delay rule: 'does not vote for itself, transfer votes included'."""
     network = with_leader()
     network.crash(2)
     boot_ms = network.now_ms

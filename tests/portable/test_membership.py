@@ -1,4 +1,5 @@
-"""Members, voters and learners (thesis 4; Ongaro 2015; rules 1 and 7): one test a rule."""
+"""Members, voters and learners (thesis 4; Ongaro 2015; quorum counting and node identity rules):
+one test a rule."""
 
 from raftnow.raft import member_timers, membership
 from raftnow.raft.core import Busy
@@ -196,7 +197,7 @@ def test_an_admin_request_that_cannot_be_or_changes_nothing_is_rejected():
 
 
 def test_learners_never_count_for_a_commit():
-    """Thesis 4.2.1; rule 1."""
+    """Thesis 4.2.1; quorum counting rule."""
     network = with_leader()
     network.join(1, 4)
     network.join(1, 5)
@@ -211,7 +212,7 @@ def test_learners_never_count_for_a_commit():
 
 
 def test_a_learner_gives_its_vote_for_it_may_be_a_voter_without_knowing():
-    """raft-rs #57, etcd #10998; rule 1: a node answers every request. Node 2
+    """raft-rs #57, etcd #10998; quorum counting rule: a node answers every request. Node 2
     has the entry that makes 4 a voter; 4 does not, and without its vote nobody leads."""
     network = with_leader()
     network.join(1, 4)
@@ -312,7 +313,7 @@ def test_a_node_whose_removal_is_committed_does_not_campaign():
 
 
 def test_the_answers_of_others_have_no_say_and_neither_has_their_term():
-    """Rule 1: a removed node must not depose a leader. It is asked who it is."""
+    """Quorum counting rule: a removed node must not depose a leader. It is asked who it is."""
     network = with_leader()
     network.change_role(1, 3, REMOVED)
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
@@ -335,7 +336,7 @@ def _request(src, incarnation, term):
 
 
 def test_two_incarnations_of_one_id_do_not_share_a_vote():
-    """Rule 7; logcabin #195, cockroach #29524."""
+    """Node identity rule; logcabin #195, cockroach #29524."""
     network = Network()
     network.now_ms += LONG_MS
     network[3].step(_request(1, 1, 1), network.now_ms)

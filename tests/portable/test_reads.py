@@ -145,7 +145,7 @@ def test_old_acks_confirm_nothing():
 
 
 def test_what_the_leader_has_sent_counts_not_what_it_knows_to_be_committed():
-    """Rule 6: nodes 4 and 5 hold the entry, and may have told somebody; their acks were
+    """Read index rule: nodes 4 and 5 hold the entry, and may have told somebody; their acks were
     lost, and only 2 and 3, which lack it, confirm that the leader leads."""
     network = with_leader(5)
     network.write(1, set_command(0, 5))

@@ -1,4 +1,4 @@
-"""Client sessions: applied exactly once (thesis 6.3; rule 2). One test a rule."""
+"""Client sessions: applied exactly once (thesis 6.3; replay protection rule). One test a rule."""
 
 from raftnow.raft.message import (
     BAD_COMMAND,

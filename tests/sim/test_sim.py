@@ -127,7 +127,7 @@ def test_a_node_may_answer_each_frame_of_its_leader():
 @pytest.mark.parametrize("seed", range(1, 21))
 def test_after_a_power_cycle_a_leader_within_two_election_timeouts(seed):
     """Counted from the start of the node that completes a majority. Nodes first wait for the time
-    of their longest promise (rule 4)."""
+    of their longest promise (restart vote delay rule)."""
     world = led(seed)
     for me in world.nodes:
         world.crash(me)

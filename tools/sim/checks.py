@@ -21,8 +21,9 @@ what clients, radio and flash add to it.
     exactly once           a command is applied at most once, and never after it was rejected
     linearizable reads     a read shows every change that any client knew of when the read began
     no node fails          no assertion fails, there is no other exception, and no node receives
-                           what contradicts its own state (rule 10)
-    presence               a node accepts a frame once, and only just after it was sent (rule 2)
+                           what contradicts its own state (frame validation rule)
+    presence               a node accepts a frame once, and only just after it was sent
+                           (replay protection rule)
     airtime                a node repeats the same frame at most 40 times a second, and recordings
                            cause few Hellos (tools.sim.endurance)
     liveness               after the last fault there is a leader, and all stores become equal,

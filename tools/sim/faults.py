@@ -440,7 +440,7 @@ class RandomFaults:
     def _test_old_leader(self, leader, us):
         """For `us`, `leader` may not know that there is a new leader. Meanwhile others write, and
         the old leader is asked for reads: it must not answer with old data. It gets few writes
-        itself: after one, its reads would wait (rule 6), and test nothing."""
+        itself: after one, its reads would wait (read index rule), and test nothing."""
         self._quiet_until_us = self.world.now_us + us
         if self.random.random() < 0.3:
             self._propose(leader)
