@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from typing import TextIO
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.model.alarms import PROPERTIES
@@ -42,7 +42,7 @@ class Watch:
     Raises LinkError, RecordingError.
     """
 
-    def __init__(self, cluster: Cluster, record: str | None = None):
+    def __init__(self, cluster: ClusterConfig, record: str | None = None):
         self.link = Link.to(cluster)
         self.started_ms = self.link.now_ms()
         self.live = Live(cluster.network_name, self.started_ms)
@@ -66,7 +66,7 @@ class Watch:
 
 
 def watch(
-    cluster: Cluster, seconds: float = 0, plain: bool = False, record: str | None = None
+    cluster: ClusterConfig, seconds: float = 0, plain: bool = False, record: str | None = None
 ) -> None:
     """Show `cluster` for `seconds` (0: until the user stops it): as a table in a terminal, or with
     `plain`, or without a terminal, as lines."""
@@ -94,7 +94,7 @@ def invariant_report(history: History) -> Iterator[str]:
 
 
 def watch_lines(
-    cluster: Cluster, seconds: float = 0, out: TextIO | None = None, record: str | None = None
+    cluster: ClusterConfig, seconds: float = 0, out: TextIO | None = None, record: str | None = None
 ) -> None:
     """Print the events of `cluster` for `seconds` (0: until Ctrl+C, or until the pipe is closed).
 

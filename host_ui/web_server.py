@@ -17,7 +17,7 @@ from pathlib import Path
 
 from aiohttp import WSMsgType, web
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.watch import POLL_S, Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 
@@ -34,7 +34,7 @@ class Server:
     """Shows `cluster`, and changes it, to whoever knows the `password`; empty: to everybody who
     reaches us."""
 
-    def __init__(self, cluster: Cluster, password: str = ""):
+    def __init__(self, cluster: ClusterConfig, password: str = ""):
         self._name = cluster.name
         self._watch = Watch(cluster)
         self._password = password

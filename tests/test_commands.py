@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from raftnow.collector import protocol
 from raftnow.host_ui.client import link
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
 from raftnow.tools.boards import images
@@ -88,7 +88,7 @@ def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch,
     monkeypatch.setattr(commands, "is_running", lambda path: False)
     for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
         monkeypatch.setattr(module, name, 4)
-    known = Cluster.load()
+    known = ClusterConfig.load()
     if "4 clients" in why:
         monkeypatch.setattr(protocol, "SUBSCRIBERS_MAX", 0)
     elif "secret" in why:

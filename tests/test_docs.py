@@ -12,7 +12,7 @@ import pytest
 import raftnow
 from raftnow import raft
 from raftnow.collector import protocol
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.raft import wire
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import COMMITTED
@@ -70,11 +70,11 @@ def test_a_new_cluster_file_takes_each_setting_that_a_document_names(tmp_path):
         named |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
     assert {"led", "txpower", "button", "faults"} <= {name for name, _ in named}
     for name, value in named:
-        Cluster.create("garden", [1]).save(file)
+        ClusterConfig.create("garden", [1]).save(file)
         line = "%s = %s" % (name, value)
         text, count = re.subn(r"(?m)^%s = .*$" % name, line, file.read_text())
         file.write_text(text if count else text.replace("[settings]", "[settings]\n" + line))
-        cluster = Cluster.load(file)
+        cluster = ClusterConfig.load(file)
         assert cluster.node_config(1)[name] == tomllib.loads(line)[name]
 
 

@@ -20,7 +20,7 @@ from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
 from raftnow.host_ui.client.client import Client
-from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.raft import membership, wire
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.kvstore import KeyValueStore, add_command, delete_command, set_command
@@ -151,7 +151,7 @@ any_file = st.one_of(st.binary(), st.text().map(str.encode))
 
 
 IN_CONFIG = [
-    *Cluster.create("any", [1]).node_config(1),
+    *ClusterConfig.create("any", [1]).node_config(1),
     *inspect.signature(Settings).parameters,
     *("button", "led", "led_low", "txpower", "watchdog_s"),
 ]
@@ -190,7 +190,7 @@ def test_a_deeply_nested_file_is_rejected(tmp_path):
         config_file.load(str(path))
     path.write_bytes(b"name = " + b"[" * 5000)
     with pytest.raises(ClusterError):
-        Cluster.load(path)
+        ClusterConfig.load(path)
 
 
 @given(any_file)
@@ -199,7 +199,7 @@ def test_a_cluster_file_with_anything_in_it_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
     path.write_bytes(data)
     with pytest.raises(ClusterError):
-        Cluster.load(path)
+        ClusterConfig.load(path)
 
 
 names = st.text(st.characters(exclude_categories=["Cc", "Cs"]), min_size=1, max_size=10)
@@ -209,17 +209,17 @@ names = st.text(st.characters(exclude_categories=["Cc", "Cs"]), min_size=1, max_
 @SMALL
 def test_a_cluster_file_keeps_every_name_that_can_be_written(tmp_path_factory, name, host):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
-    Cluster(name, bytes(32), [1], host=host).save(path)
-    loaded = Cluster.load(path)
+    ClusterConfig(name, bytes(32), [1], host=host).save(path)
+    loaded = ClusterConfig.load(path)
     assert (loaded.name, loaded.host) == (name, host)
 
 
 def test_a_name_that_cannot_be_written_leaves_the_file_as_it_was(tmp_path):
     path = tmp_path / "cluster.toml"
-    Cluster("demo", bytes(32), [1]).save(path)
+    ClusterConfig("demo", bytes(32), [1]).save(path)
     with pytest.raises(ClusterError, match="cannot be written"):
-        Cluster("\ud800", bytes(32), [1]).save(path)
-    assert Cluster.load(path).name == "demo"
+        ClusterConfig("\ud800", bytes(32), [1]).save(path)
+    assert ClusterConfig.load(path).name == "demo"
 
 
 # The journal.

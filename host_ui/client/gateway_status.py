@@ -12,7 +12,7 @@ from raftnow.firmware.gateway.gateway import (
     REJECTED,
     TRIES,
 )
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 
 _PASSWORD = (15, 202, 204)  # MicroPython's codes for a wrong password of the Wi-Fi
 _AWAY = (0, 200, 201)  # MicroPython's codes for a router that is not there
@@ -22,7 +22,7 @@ _TAKEN = 0x8E  # MQTT's code: another client has the same name
 _AGAIN = "correct it in cluster.toml, then run 'raftnow flash'"
 
 
-def described(cluster: Cluster, status: tuple | None) -> dict | None:
+def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     """`status` of the leader (firmware.gateway.gateway.read_status) in words; None if there is no
     broker to serve. `what` is wrong, None if nothing is; `do`: how to mend it."""
     if status is None:

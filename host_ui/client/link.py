@@ -22,7 +22,7 @@ from raftnow.firmware.admin import (
     STORE,
 )
 from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
-from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
@@ -131,7 +131,7 @@ class Link:
 
     @classmethod
     def to(cls, cluster, on_frame=None):
-        """The Link to `cluster`, a host_ui.client.cluster.Cluster."""
+        """The Link to `cluster`, a host_ui.client.cluster_config.ClusterConfig."""
         at = cluster.host, cluster.port
         return cls(*at, cluster.network_name, cluster.secret, on_frame, cluster.path)
 
@@ -194,7 +194,7 @@ class Link:
         if self.now_ms() - self._file_read_ms >= FILE_EVERY_MS:
             self._file_read_ms = self.now_ms()
             with contextlib.suppress(ClusterError):
-                self.client.use_secret(Cluster.load(file).secret)
+                self.client.use_secret(ClusterConfig.load(file).secret)
 
     def _find(self):
         """Look for the collector until it answers, and again when it is silent."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from PyQt6.QtWidgets import QApplication
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.recording import Recording
 from raftnow.host_ui.model.timeline import Replay
@@ -17,7 +17,7 @@ from raftnow.host_ui.viewer.window import Window
 STATE_S = 5  # more than simulated nodes need to answer, also on a busy computer
 
 
-def run(cluster: Cluster, title: str = "raftnow", greets: bool = False, **options) -> int:
+def run(cluster: ClusterConfig, title: str = "raftnow", greets: bool = False, **options) -> int:
     """Open the viewer for `cluster`. Returns the exit code when the user or a signal has closed it.
     `greets` and `options`: see Window. Raises LinkError if the collector has no address."""
     with Link.to(cluster) as link:

@@ -4,7 +4,7 @@ import shutil
 import socket
 from pathlib import Path
 
-from raftnow.host_ui.client.cluster import BoardEntry, Cluster
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.build import DATA, ROOT, modules, start_files
 from raftnow.tools.demo.running_demo import is_running
 from rigs.virtual.boards import VirtualBoards
@@ -54,7 +54,7 @@ class VirtualCluster:
         port = free_port(port)
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
-        self.cluster = Cluster.create(
+        self.cluster = ClusterConfig.create(
             name, range(1, nodes + 1), port=port, faults=True, gateway=gateway or {}
         )
         self.cluster.save(directory / "cluster.toml")

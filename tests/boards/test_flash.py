@@ -13,7 +13,7 @@ from esptool import ESPLoader, FatalError
 from typer.testing import CliRunner
 
 from raftnow.firmware.admin import MEMBERS
-from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import LEARNER, VOTER
 from raftnow.tools.boards import (
@@ -76,7 +76,7 @@ def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_
         done = bench.run("flash", *words, "--app", tmp_path / "lamp.py", names=first)
         assert done.returncode == 0, done.stderr
         boards.wait_for("board2", "a lamp")
-        cluster = Cluster.load(file)
+        cluster = ClusterConfig.load(file)
         assert cluster.nodes == [1, 2, 3] and os.stat(file).st_mode & 0o777 == 0o600
         logs = [boards.log(name).read_text(errors="replace") for name in first]
         assert not [text for text in (done.stderr, *logs) if cluster.secret.hex() in text]
@@ -156,7 +156,7 @@ def test_a_board_that_forgot_all_joins_and_then_the_end(monkeypatch):
             with serial.SerialBoard(there[2].name) as board:
                 provision.forget(board)
             assert flash.Flasher(file, FakeReporter()).run(there[2:3])
-            assert Cluster.load(file).boards[2].has_forgotten
+            assert ClusterConfig.load(file).boards[2].has_forgotten
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[1] == 7
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
@@ -184,7 +184,7 @@ def test_a_run_that_was_killed_is_completed_by_the_next(boards, tmp_path, small,
         again = bench.run(*words)
         assert "writing" not in again.stderr and "(0 files sent)" in again.stderr, again.stderr
     assert "node 1, up" in done.stderr
-    assert Cluster.load(file).nodes == [1]
+    assert ClusterConfig.load(file).nodes == [1]
     # Nothing is left of the first run.
     with serial.SerialBoard(boards.port("board1")) as board:
         assert not [path for path in board.files() if path.endswith(".new")]
@@ -431,7 +431,7 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
 
 def test_a_setting_that_no_board_takes_is_named_before_any_gets_it(tmp_path):
     file = tmp_path / "cluster.toml"
-    Cluster.create("garden", [], settings={"led": 99}).save(file)
+    ClusterConfig.create("garden", [], settings={"led": 99}).save(file)
     before = file.read_bytes()
     board = provision.BoardIdentity("0123456789ab", "")
     with pytest.raises(ClusterError, match="cluster.toml: led is an integer of"):
@@ -455,7 +455,7 @@ def flashed_cluster(boards, tmp_path):
     boards.start("board1")
     entry = BoardEntry(boards.mac("board1").hex(), "node", 1, is_ready=True)
     file = tmp_path / "cluster.toml"
-    Cluster.create("garden", [1], boards=[entry]).save(file)
+    ClusterConfig.create("garden", [1], boards=[entry]).save(file)
     return file, Port(boards.port("board1"))
 
 
@@ -464,7 +464,7 @@ def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(flashed_
     file, port = flashed_cluster
     with pytest.raises(BoardError, match="this is node 1, and the cluster needs it"):
         flash.Flasher(file, FakeReporter(), role="collector").run([port])
-    cluster = Cluster.load(file)
+    cluster = ClusterConfig.load(file)
     cluster.boards += [BoardEntry("0123456789a%d" % node, "node", node) for node in (2, 3)]
     cluster.save(file)
     said = FakeReporter()
@@ -472,7 +472,7 @@ def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(flashed_
     assert any("Should it leave, and become the collector?" in line for line in said.lines)
     with serial.SerialBoard(port.name) as board:
         assert provision.config_of(board)["role"] == "collector"
-    listed = {(board.role, board.id) for board in Cluster.load(file).boards}
+    listed = {(board.role, board.id) for board in ClusterConfig.load(file).boards}
     assert listed == {("node", 2), ("node", 3), ("collector", 0)}
 
 
@@ -481,7 +481,7 @@ def test_all_members_at_once_do_not_become_collectors(tmp_path):
     identities = [provision.BoardIdentity("0123456789a%d" % number, "") for number in range(3)]
     flash.Flasher(file, FakeReporter())._assign(identities)
     flash.Flasher(file, FakeReporter(), role="collector")._assign(identities)
-    assert [board.role for board in Cluster.load(file).boards] == ["node"] * 3
+    assert [board.role for board in ClusterConfig.load(file).boards] == ["node"] * 3
 
 
 def test_a_cluster_is_given_up_only_if_no_board_remembers_it(flashed_cluster, boards):
@@ -507,7 +507,7 @@ def test_a_board_that_never_got_its_config_does_not_begin_the_cluster(
     file = tmp_path / "new.toml"
     assert not flash.Flasher(file, FakeReporter(agrees=False)).run([port])
     assert flash.Flasher(file, FakeReporter()).run([Port(boards.port("board2"))])
-    assert Cluster.load(file).nodes == [2]
+    assert ClusterConfig.load(file).nodes == [2]
     with serial.SerialBoard(boards.port("board2")) as board:
         assert provision.config_of(board)["voters"] == [2]
     assert flash.Flasher(file, FakeReporter()).run([port])
@@ -531,7 +531,7 @@ def test_two_runs_at_the_same_time_make_one_cluster(boards, tmp_path):
 
     run._provision = late
     assert run.run(there[:1])
-    cluster = Cluster.load(file)
+    cluster = ClusterConfig.load(file)
     assert [(board.id, board.is_ready) for board in cluster.boards] == [(1, True), (2, True)]
     voters = []
     for port in there:
@@ -554,7 +554,7 @@ def test_a_cable_that_is_out_for_a_moment_says_nothing_of_the_cluster(
     said = FakeReporter()
     assert not flash.Flasher(file, said).run([port])
     assert "is gone: plug it in again" in said.lines[-1]
-    assert not Cluster.load(file).boards[0].has_forgotten
+    assert not ClusterConfig.load(file).boards[0].has_forgotten
 
 
 def test_a_board_that_takes_the_key_of_another_one_meanwhile_is_not_taken_for_it(

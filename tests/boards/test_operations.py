@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 from raftnow.collector import protocol
 from raftnow.firmware.admin import MEMBERS
 from raftnow.host_ui.client import requests as client_requests
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
@@ -67,7 +67,7 @@ def reads(monkeypatch):
 
 
 def saved(path, values):
-    backup.save(backup.take(Wire(values), Cluster("garden", b"k" * 32, [1])), path)
+    backup.save(backup.take(Wire(values), ClusterConfig("garden", b"k" * 32, [1])), path)
     return path
 
 
@@ -348,7 +348,7 @@ class Connected:
 
 
 def test_only_the_node_with_the_newest_log_goes_on(tmp_path):
-    cluster = Cluster("garden", b"k" * 32, [1, 2, 3])
+    cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
     found = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
     assert found.missing == [1, 3]
     for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
@@ -377,7 +377,7 @@ def test_a_cluster_goes_on_without_its_majority():
         port = demo.boards.port(demo.board(goes_on))
         done = raftnow(demo, "cluster", "recover", "--yes", "--port", port)
         assert done.exit_code == 0 and "leads generation 2" in done.stderr, done.stderr
-        cluster = Cluster.load(path)
+        cluster = ClusterConfig.load(path)
         ears = []
         old = Link.to(demo.cluster, ears.append)
         with old, Link.to(cluster) as link:

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.firmware.admin import COUNTS
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import BoardError
@@ -50,7 +50,7 @@ class BackgroundWriter(threading.Thread):
 def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
     with VirtualCluster("rotated", 4) as demo:
         boards, file = demo.boards, demo.boards.directory / "cluster.toml"
-        stolen = Cluster.load(file)
+        stolen = ClusterConfig.load(file)
 
         def rotate_secret(*ports, lost=()):
             words = [word for port in ports for word in ("--port", boards.port(port))]
@@ -58,7 +58,7 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
             command = ["cluster", "rotate-secret", "--cluster", str(file), *words]
             return CliRunner().invoke(cli.app, command)
 
-        with BackgroundWriter(Cluster.load(file)) as writer:
+        with BackgroundWriter(ClusterConfig.load(file)) as writer:
             # Node 4 is stolen when it has the next secret.
             for ports, lost, left in (
                 (["node4"], (), "new secret yet: 1, 2, 3."),
@@ -82,7 +82,7 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
         for node in (1, 2, 3):
             boards.kill(demo.board(node))
         boards.start_all()
-        with Link.to(Cluster.load(file)) as link:
+        with Link.to(ClusterConfig.load(file)) as link:
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
             assert link.run(lambda: {1, 2, 3} <= link.client.nodes.keys(), WAIT_S)
             for node in (1, 2, 3):

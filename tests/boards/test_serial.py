@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.boards import serial
 from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.build import modules, start_files
@@ -29,7 +29,7 @@ UP = "node 1, up"
 @pytest.fixture(scope="module")
 def boards(tmp_path_factory):
     with VirtualBoards(tmp_path_factory.mktemp("boards"), seed=1) as boards:
-        config = Cluster.create("alone", [1]).node_config(1)
+        config = ClusterConfig.create("alone", [1]).node_config(1)
         boards.add("board", config, files=start_files(), modules=modules())
         boards.start("board")
         boards.wait_for("board", UP)

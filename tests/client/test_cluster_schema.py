@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftnow.firmware.config import Config
-from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.raft.settings import Settings
 
 SECRET = "5e" * 32
@@ -77,7 +77,7 @@ def load(tmp_path_factory):
                 del table[path[-1]]
         file.write_text(tomlkit.dumps(values))
         try:
-            cluster = Cluster.load(file)
+            cluster = ClusterConfig.load(file)
         except ClusterError as error:
             text = str(error).removeprefix(str(file))
             assert "\n" not in text and SECRET[:8] not in text and not PYTHON_ERROR.search(text)

@@ -123,10 +123,10 @@ def test_a_client_cannot_switch_real_boards_off():
 # A client that causes a fault, and is switched off at once.
 GONE = """
 import os, signal, sys
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.faults import FaultInjector, parse
 from raftnow.host_ui.client.link import Link, clock_ms
-with Link.to(Cluster.load(sys.argv[1])) as link:
+with Link.to(ClusterConfig.load(sys.argv[1])) as link:
     link.wait_leader(10)
     commands = FaultInjector(link.client).do(parse(sys.argv[2]), clock_ms())
     link.run(lambda: commands[0].finished, 10)

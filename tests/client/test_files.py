@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow.firmware.config import Config
-from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 
 NOTED = """\
 # My garden. Do not lose the secret!
@@ -43,16 +43,16 @@ def file(tmp_path):
 
 def test_a_file_of_notepad_is_read(file):
     file.write_bytes(b"\xef\xbb\xbf" + NOTED.replace("\n", "\r\n").encode())
-    assert Cluster.load(file).name == "garden"
+    assert ClusterConfig.load(file).name == "garden"
     file.write_bytes(NOTED.encode("utf-16"))
     with pytest.raises(ClusterError, match="save it as"):
-        Cluster.load(file)
+        ClusterConfig.load(file)
 
 
 @pytest.mark.parametrize("text", [NOTED, TABLES])
 def test_comments_stay_when_the_file_is_saved(file, text):
     file.write_text(text)
-    cluster = Cluster.load(file)
+    cluster = ClusterConfig.load(file)
     cluster.boards[0].has_forgotten = True
     cluster.boards.append(BoardEntry("dd", "node", 7))
     cluster.settings["led"] = 8
@@ -61,35 +61,35 @@ def test_comments_stay_when_the_file_is_saved(file, text):
     assert [line.partition("#")[2] for line in saved.splitlines() if "#" in line] == [
         line.partition("#")[2] for line in text.splitlines() if "#" in line
     ]
-    again = Cluster.load(file)
+    again = ClusterConfig.load(file)
     assert [vars(board) for board in again.boards] == [vars(board) for board in cluster.boards]
     assert again.settings == {"led": 8}
 
 
 def test_the_comment_of_a_board_is_deleted_with_it(file):
     file.write_text(NOTED)
-    cluster = Cluster.load(file)
+    cluster = ClusterConfig.load(file)
     del cluster.boards[1]
     cluster.save(file)
     saved = file.read_text()
     assert "pond" not in saved and "# under the roof" in saved and "# indoors" in saved
-    assert [board.chip for board in Cluster.load(file).boards] == ["aa", "cc"]
+    assert [board.chip for board in ClusterConfig.load(file).boards] == ["aa", "cc"]
 
 
 def test_a_symbolic_link_to_the_file_stays(file, tmp_path):
     file.write_text(NOTED)
     link = tmp_path / "link.toml"
     link.symlink_to(file)
-    cluster = Cluster.load(link)
+    cluster = ClusterConfig.load(link)
     cluster.channel = 6
     cluster.save(link)
-    assert link.is_symlink() and Cluster.load(file).channel == 6
+    assert link.is_symlink() and ClusterConfig.load(file).channel == 6
 
 
 def test_a_router_may_have_no_password(file):
     """An empty password stays empty. Only a missing one gets a default."""
     file.write_text('link = "station"\nssid = "cafe"\npassword = ""\n' + NOTED)
-    cluster = Cluster.load(file)
+    cluster = ClusterConfig.load(file)
     cluster.begin_secret_rotation()
     cluster = cluster.with_next_secret()
     assert cluster.password == cluster.collector_config()["password"] == ""
@@ -98,7 +98,7 @@ def test_a_router_may_have_no_password(file):
 
 def test_all_boards_send_with_the_same_power(file):
     file.write_text(NOTED.replace("{led = 2}", "{txpower = 8}"))
-    cluster = Cluster.load(file)
+    cluster = ClusterConfig.load(file)
     assert Config(cluster.node_config(1)).txpower == 8
     assert Config(cluster.collector_config()).txpower == 8
 
@@ -106,7 +106,7 @@ def test_all_boards_send_with_the_same_power(file):
 def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     """An attacker who has recorded a Wi-Fi handshake can try any number of passwords."""
     file.write_text(NOTED)
-    cluster = Cluster.load(file)
+    cluster = ClusterConfig.load(file)
     first = cluster.password
     assert len(first) == 20
     cluster.begin_secret_rotation()
@@ -125,7 +125,7 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
 def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, location):
     file.write_text(text)
     with pytest.raises(ClusterError, match="write " + location):
-        Cluster.load(file)
+        ClusterConfig.load(file)
 
 
 @pytest.mark.parametrize(
@@ -139,4 +139,4 @@ def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, location):
 def test_a_malicious_file_is_rejected_at_once(file, text, why):
     file.write_text(text)
     with pytest.raises(ClusterError, match=why):
-        Cluster.load(file)
+        ClusterConfig.load(file)

@@ -13,9 +13,9 @@ from raftnow.firmware.gateway.gateway import (
     TRIES,
 )
 from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 
-KNOWN = Cluster(
+KNOWN = ClusterConfig(
     "demo", b"0" * 32, [1], gateway={"wifi": "Home", "broker": "10.0.0.5", "user": "me"}
 )
 

@@ -4,7 +4,7 @@ from collections import deque
 
 import pytest
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.demo.world import STEP_MAX_MS, LiveWorld, random_ranges
 
 LEADER_MS = 3000
@@ -14,7 +14,7 @@ GROWS = list, dict, set, deque, bytearray
 def lives(nodes=3, seed=1):
     """(a world, the list of its output as (node, text))"""
     said = []
-    cluster = Cluster.create("live", range(1, nodes + 1), faults=True)
+    cluster = ClusterConfig.create("live", range(1, nodes + 1), faults=True)
     return LiveWorld(cluster, seed, lambda *told: said.append(told)), said
 
 

@@ -335,9 +335,10 @@ def test_after_a_delay_the_window_does_not_call_nodes_silent(window, qtbot, clus
 @pytest.mark.slow
 def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
     code = (
-        "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster import Cluster;"
+        "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster_config"
+        " import ClusterConfig;"
         "from raftnow.host_ui.viewer import app;"
-        f"sys.exit(app.run(Cluster.load({str(cluster.cluster.path)!r})))"
+        f"sys.exit(app.run(ClusterConfig.load({str(cluster.cluster.path)!r})))"
     )
     child = subprocess.Popen(
         [sys.executable, "-c", code],

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from raftnow.firmware.health.crashes import CRASHES_MAX, LOG, OLD_LOG
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.build import ROOT, compiled, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
 from rigs.virtual.cluster import free_port
@@ -36,7 +36,7 @@ def boards(tmp_path):
 
 def add(boards, planted=None, files=None, **settings):
     """A board that is a cluster alone; `planted`: sources that replace modules of the firmware."""
-    config = Cluster.create("alone", [1]).node_config(1) | settings
+    config = ClusterConfig.create("alone", [1]).node_config(1) | settings
     boards.add("board", config, files=start_files() | (files or {}), modules=frozen(planted))
 
 

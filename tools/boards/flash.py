@@ -19,7 +19,7 @@ from multiprocessing.pool import ThreadPool
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.radio.airtime import FARTHEST
 from raftnow.host_ui.client import files
-from raftnow.host_ui.client.cluster import BoardEntry, Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, images, provision
@@ -53,7 +53,7 @@ class Flasher:
         self._blank = set()  # chips of the nodes that remember no cluster
         self._has_failed = False
         self._lock = threading.Lock()  # of the images and the cluster file
-        self._cluster: Cluster  # as it was in the file when we last read it
+        self._cluster: ClusterConfig  # as it was in the file when we last read it
         self._here = set()  # chips of the boards of this run
 
     def run(self, ports):
@@ -82,7 +82,7 @@ class Flasher:
         """New firmware for one board of a cluster that runs; returns its id, 0 for a collector.
         Raises BoardError."""
         identity = self._make_ready(port, may_erase=False)
-        self._cluster = Cluster.load(self._path)
+        self._cluster = ClusterConfig.load(self._path)
         if identity.chip not in [board.chip for board in self._cluster.boards]:
             text = "the board at %s is not in %s: 'raftnow flash' puts it there"
             raise BoardError(text % (port.name, self._path))
@@ -225,14 +225,14 @@ class Flasher:
     # --- the cluster ---
 
     def _assign(self, identities):
-        """The Cluster, with an entry for each of these boards, and saved."""
+        """The ClusterConfig, with an entry for each of these boards, and saved."""
         is_new = not self._path.exists()
         if is_new:
             # Its collector is looked for wherever this host is connected. A neighbour may have made
             # a cluster, too: each has a name, and so a Wi-Fi network, of its own.
             cluster = new_cluster("raftnow-" + secrets.token_hex(2))
         else:
-            cluster = Cluster.load(self._path)
+            cluster = ClusterConfig.load(self._path)
         known = {board.chip for board in cluster.boards}
         taken = {board.id for board in cluster.boards} | set(cluster.nodes)
         free = (number for number in range(1, FIRST_CLIENT_ID) if number not in taken)
@@ -307,13 +307,13 @@ class Flasher:
         return entry
 
     def _save_entry(self, entry):
-        """Save a BoardEntry; returns the Cluster. All else stays as it is in the file: another run
-        may have changed it.
+        """Save a BoardEntry; returns the ClusterConfig. All else stays as it is in the file:
+        another run may have changed it.
 
         The first run that may give a node its config begins the cluster: its nodes are the first
         configuration."""
         with self._lock, _alone(self._path.parent):
-            cluster = self._cluster = Cluster.load(self._path)
+            cluster = self._cluster = ClusterConfig.load(self._path)
             boards = cluster.boards
             cluster.boards = [entry if board.chip == entry.chip else board for board in boards]
             if not cluster.nodes:
@@ -333,8 +333,8 @@ class Flasher:
 
 
 def new_cluster(name):
-    """A Cluster with a new secret and no boards."""
-    return Cluster.create(name, [], host="", settings={"planned_voters": 5})
+    """A ClusterConfig with a new secret and no boards."""
+    return ClusterConfig.create(name, [], host="", settings={"planned_voters": 5})
 
 
 @contextlib.contextmanager
@@ -371,7 +371,7 @@ def _config(cluster, board):
 def destroy(path, reporter, ports):
     """Have the boards at `ports` forget the cluster, and strike them from its file, which goes with
     the last one. Returns [BoardEntry] of those that still remember it. Raises ClusterError."""
-    cluster = Cluster.load(path)
+    cluster = ClusterConfig.load(path)
     for port in ports:
         try:
             with SerialBoard(port.name) as board:

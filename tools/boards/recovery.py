@@ -103,8 +103,8 @@ def next_generation(cluster):
 
 
 def recover(cluster, path, found, board):
-    """Let `board` go on alone, and update the cluster file `path`. Returns the new Cluster when it
-    has a leader.
+    """Let `board` go on alone, and update the cluster file `path`. Returns the new ClusterConfig
+    when it has a leader.
 
     `board`: has read(path), write(path, data) and restart(). Raises BoardError, LinkError, and the
     errors of these methods. It can be stopped and called again: each attempt has its own

@@ -9,7 +9,7 @@ The file says which board has which secret, so this can be stopped and called ag
 """
 
 from raftnow.firmware.config import ROLES
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError
@@ -31,7 +31,7 @@ def run_rotation(path, boards, on_progress, lost=()):
     `lost`: ids of boards that are gone for good; they are removed from the file. Raises BoardError,
     which says what is missing, and LinkError.
     """
-    cluster = Cluster.load(path)
+    cluster = ClusterConfig.load(path)
     _give_up(cluster, lost)
     cluster.begin_secret_rotation()
     cluster.save(path)
@@ -42,7 +42,7 @@ def run_rotation(path, boards, on_progress, lost=()):
             rolling(
                 link, [board for board in boards if board.node in (None, *missing)], on_progress
             )
-        cluster = Cluster.load(path)
+        cluster = ClusterConfig.load(path)
         left = ", ".join(str(board.id) for board in cluster.without_newest_secret(NODE))
         if left:
             text = (
@@ -55,7 +55,7 @@ def run_rotation(path, boards, on_progress, lost=()):
         for board in boards:
             if not board.node:
                 board.install()
-        cluster = Cluster.load(path)
+        cluster = ClusterConfig.load(path)
     late = cluster.without_newest_secret(COLLECTOR)
     if len(late) == len([board for board in cluster.boards if board.role == COLLECTOR]):
         raise BoardError(

@@ -8,7 +8,7 @@ import typer
 
 from raftnow.firmware.admin import ADMIN_MOVE, ADMIN_REMOVE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import (
@@ -37,7 +37,7 @@ def status(cluster: ClusterFile = "", as_json: Json = False):
     """
     from raftnow.tools.boards import status as cluster_status
 
-    found = cluster_status.collect(Cluster.load(cluster))
+    found = cluster_status.collect(ClusterConfig.load(cluster))
     echo(json.dumps(found) if as_json else "\n".join(cluster_status.lines(found)))
     raise typer.Exit(cluster_status.EXIT_CODES[found["state"]])
 
@@ -51,7 +51,7 @@ def radio(
     """Show how well the nodes hear each other, and what to do."""
     from raftnow.tools.boards import radio as radios
 
-    found = radios.listen(Cluster.load(cluster), seconds)
+    found = radios.listen(ClusterConfig.load(cluster), seconds)
     echo(json.dumps(found) if as_json else "\n".join(radios.lines(found)))
 
 
@@ -104,7 +104,7 @@ def recover(
     """
     from raftnow.tools.boards import ports, recovery, serial
 
-    loaded = Cluster.load(cluster)
+    loaded = ClusterConfig.load(cluster)
     found = recovery.examine(loaded)
     for text in recovery.warnings(found):
         progress(text)
@@ -135,7 +135,7 @@ def rotate_secret(
     from raftnow.tools.boards.secret_rotation import run_rotation
     from raftnow.tools.boards.update import AtPort
 
-    loaded = Cluster.load(cluster)
+    loaded = ClusterConfig.load(cluster)
     chosen = ports.choose(port, True, cluster)
     with ConsoleReporter() as reporter:
         run = module.Flasher(cluster, reporter)
@@ -156,7 +156,7 @@ def destroy(
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
 
-    name = Cluster.load(cluster).name
+    name = ClusterConfig.load(cluster).name
     chosen = [] if lost and not port else ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
         reporter.confirm("Delete cluster %s, and all its data on %d boards?" % (name, len(chosen)))

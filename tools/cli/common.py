@@ -8,7 +8,7 @@ from typing import Annotated, NoReturn
 
 import typer
 
-from raftnow.host_ui.client.cluster import PATH, Cluster
+from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.build import ROOT
@@ -68,7 +68,7 @@ def has_screen() -> bool:
 
 
 def connect(path: str) -> Link:
-    return Link.to(Cluster.load(path))
+    return Link.to(ClusterConfig.load(path))
 
 
 def import_extra(name: str, extra: str = "flash"):

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.client.store_text import key_text, read_key, read_values, value_text
 from raftnow.raft.message import STALE
@@ -50,7 +50,7 @@ def get(
                     fail(reading.reason)
                 held = {node: (reading.applied_index, store)}
             else:
-                node_ids = set(Cluster.load(cluster).nodes)
+                node_ids = set(ClusterConfig.load(cluster).nodes)
                 link.run(lambda: node_ids <= set(link.stores()), ANSWER_S / 2)
                 held = link.stores()
                 if not held:
@@ -135,7 +135,7 @@ def backup(
     cluster: ClusterFile = "",
 ):
     """Save all values in a text file."""
-    loaded = Cluster.load(cluster)
+    loaded = ClusterConfig.load(cluster)
     with connect(cluster) as link:
         taken = backups.take(link, loaded)
     backups.save(taken, file)

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 import typer
 
 from raftnow.collector.protocol import PORT
-from raftnow.host_ui.client.cluster import PATH, Cluster
+from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.watch import quietly
@@ -67,7 +67,8 @@ def flash(
     with ConsoleReporter(yes) as reporter:
         run = module.Flasher(cluster, reporter, image, role, app)
         ok = run.run(chosen)
-    if ok and app and 0 in [board.id for board in Cluster.load(cluster).boards]:  # a collector
+    # a collector
+    if ok and app and 0 in [board.id for board in ClusterConfig.load(cluster).boards]:
         text = "if the cluster has an app from 'raftnow app push', it still runs that one:"
         progress("%s 'raftnow app push %s' replaces it" % (text, app))
     raise typer.Exit(0 if ok else 1)
@@ -100,7 +101,7 @@ def update(
     from raftnow.tools.boards import update as updates
     from raftnow.tools.boards.reporter import ConsoleReporter
 
-    loaded = Cluster.load(cluster)
+    loaded = ClusterConfig.load(cluster)
     chosen = ports.choose(port, every, cluster)
     with ConsoleReporter() as reporter, Link.to(loaded) as link:
         run = module.Flasher(cluster, reporter, image)

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.watch import invariant_report, line, quietly
 from raftnow.host_ui.watch import watch as show
@@ -140,7 +140,7 @@ def perform(name):
 @group.command()
 def viewer(cluster: ClusterFile = ""):
     """Show your cluster in a window."""
-    loaded = Cluster.load(cluster)
+    loaded = ClusterConfig.load(cluster)
     raise typer.Exit(_window("watch").run(loaded, perform=perform, load=load))
 
 
@@ -152,7 +152,7 @@ def watch(
     plain: Plain = False,
 ):
     """Show your cluster in the terminal."""
-    show(Cluster.load(cluster), seconds, plain, record)
+    show(ClusterConfig.load(cluster), seconds, plain, record)
 
 
 @group.command()

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.cli.common import ClusterFile, fail, import_extra, progress
 
 group = typer.Typer()
@@ -31,7 +31,7 @@ def web(
     """Show and change the cluster in a browser, also on a phone."""
     web_server = import_extra("raftnow.host_ui.web_server", "web")
     password = password or secrets.token_hex(4)
-    server = web_server.Server(Cluster.load(cluster), password if others else "")
+    server = web_server.Server(ClusterConfig.load(cluster), password if others else "")
 
     def ready():
         if others:

@@ -8,7 +8,7 @@ import json
 import time
 from collections import deque
 
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.timeline import History, Live
@@ -52,7 +52,7 @@ class BrowserDemo:
 
     def __init__(self) -> None:
         self._printed: list[str] = []
-        self.cluster = Cluster.create("demo", range(1, NODES + 1), faults=True)
+        self.cluster = ClusterConfig.create("demo", range(1, NODES + 1), faults=True)
         self._output = AppOutput(self.cluster.nodes, self._printed.append)
         self.world = LiveWorld(self.cluster, SEED, self._output.add)
         cable: list[End] = []

@@ -5,7 +5,7 @@ import os
 from collections import deque
 
 from raftnow.collector.bridge import Collector
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.simulated import ACT, EVERY_MS, SimulationState
 from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FRAME_MAX
@@ -61,7 +61,7 @@ class SimulatedCollector(Collector):
 
     signed = (*Collector.signed, ACT)
 
-    def __init__(self, cluster: Cluster, world: LiveWorld, udp):
+    def __init__(self, cluster: ClusterConfig, world: LiveWorld, udp):
         names = [cluster_hash(cluster.network_name)]
         super().__init__(CollectorRadio(world), udp, cluster.discovery_key, names, os.urandom)
         self._world = world

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from raftnow.host_ui.client.cluster import BoardEntry, Cluster
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.demo.app_output import AppOutput
 from raftnow.tools.demo.collector import SimulatedCollector
@@ -62,7 +62,7 @@ class Demo:
             raise DemoError("a demo is running already: close its window, or press Ctrl-C there")
         self._udp = bound(port)
         port = self._udp.getsockname()[1]
-        self.cluster = Cluster.create(
+        self.cluster = ClusterConfig.create(
             "demo", range(1, nodes + 1), port=port, faults=True, **settings
         )
         self._output = AppOutput(self.cluster.nodes, tell)

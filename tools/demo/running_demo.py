@@ -4,7 +4,7 @@ import socket
 from pathlib import Path
 
 from raftnow.collector import protocol
-from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.raft.auth import cluster_hash
 from raftnow.tools.build import DATA
@@ -22,7 +22,7 @@ class DemoError(UserError):
 def is_running(cluster_file: Path) -> bool:
     """True if a process on this computer runs the nodes of this cluster file."""
     try:
-        cluster = Cluster.load(cluster_file)
+        cluster = ClusterConfig.load(cluster_file)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.settimeout(ANSWER_S)
             probe.connect((cluster.host, cluster.port))

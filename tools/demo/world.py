@@ -13,7 +13,7 @@ from random import Random
 
 from raftnow.firmware.health.crashes import Crashes
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
-from raftnow.host_ui.client.cluster import Cluster
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.demo.apps import STEP_MS, SimulatedPlatform
 from raftnow.tools.demo.fake_chip import RTC_BYTES
 from raftnow.tools.sim.node import SimulatedNode
@@ -179,7 +179,7 @@ class LiveWorld(AppWorld):
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: ClusterConfig,
         seed: int | None = None,
         on_output: Callable[[int, str], object] = print,
         special: dict[int, tuple[type[LiveNode], dict]] | None = None,

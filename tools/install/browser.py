@@ -12,7 +12,7 @@ import page  # a module of JavaScript: install.js
 from pyodide.ffi import run_sync, to_js
 
 from raftnow.firmware.config import Config, ConfigError
-from raftnow.host_ui.client.cluster import Cluster, ClusterError
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, firmware, flash, images
 from raftnow.tools.boards.ports import Port
@@ -78,14 +78,14 @@ class Installer:
     def open(self, text):
         """Open a cluster file with this text."""
         FILE.write_text(text)
-        return _told(lambda: Cluster.load(FILE))
+        return _told(lambda: ClusterConfig.load(FILE))
 
     def install(self, role, gateway, source):
         """Add the board at the port to the cluster. `gateway`: that table of the cluster file as
         JSON; `source`: its source, "" for none."""
 
         def run():
-            cluster = Cluster.load(FILE)
+            cluster = ClusterConfig.load(FILE)
             cluster.gateway = json.loads(gateway)
             _keep(cluster)
             APP_FILE.write_text(source)
@@ -112,7 +112,7 @@ def _told(do):
     except (BoardError, ClusterError, webserial.Stopped) as error:
         told["error"] = str(error)
     with contextlib.suppress(ClusterError):
-        cluster = Cluster.load(FILE)
+        cluster = ClusterConfig.load(FILE)
         boards = [vars(board) for board in cluster.boards]
         told |= {"name": cluster.name, "gateway": cluster.gateway, "boards": boards}
         told["file"] = FILE.read_text()

@@ -51,7 +51,7 @@ class BoardEntry:
 
 
 @dataclass
-class Cluster:
+class ClusterConfig:
     """What the cluster file holds."""
 
     name: str
@@ -91,12 +91,12 @@ class Cluster:
         return network_name(self.name, self.generation)
 
     @classmethod
-    def create(cls, name: str, nodes: Iterable[int], **settings) -> "Cluster":
+    def create(cls, name: str, nodes: Iterable[int], **settings) -> "ClusterConfig":
         """A new cluster with a fresh random secret."""
         return cls(name, secrets.token_bytes(32), list(nodes), **settings)
 
     @classmethod
-    def load(cls, path: str | os.PathLike = PATH) -> "Cluster":
+    def load(cls, path: str | os.PathLike = PATH) -> "ClusterConfig":
         """Read a cluster file. Raises ClusterError."""
         try:
             text = read_text(path, BYTES_MAX)
@@ -138,7 +138,7 @@ class Cluster:
         if not self.next_secret:
             del values["next_secret"]
         try:
-            Cluster.load(path)
+            ClusterConfig.load(path)
             document = tomlkit.parse(read_text(path))
         except (ClusterError, ValueError):
             document = tomlkit.document()
@@ -158,7 +158,7 @@ class Cluster:
         """Draw the next secret, unless there is one already."""
         self.next_secret = self.next_secret or secrets.token_bytes(32)
 
-    def with_next_secret(self) -> "Cluster":
+    def with_next_secret(self) -> "ClusterConfig":
         """The cluster after the change of the secret. A password that was made from the secret
         changes, too."""
         password = None if self.password == _password(self.secret) else self.password
