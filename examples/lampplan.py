@@ -47,11 +47,11 @@ class LampPlan:
     def snapshot(self):
         return b"".join([set_command(minute, self.plan[minute]) for minute in sorted(self.plan)])
 
-    def restore(self, image):
+    def restore(self, data):
         fresh = LampPlan()
-        for at in range(0, len(image), 3):
-            fresh.apply(image[at : at + 3])
-        if fresh.snapshot() != image:
+        for at in range(0, len(data), 3):
+            fresh.apply(data[at : at + 3])
+        if fresh.snapshot() != data:
             raise ValueError("not the snapshot of a LampPlan")
         self.plan = fresh.plan
 

@@ -129,22 +129,22 @@ class Requests:
 
     def _send_status(self, dst, request, part, offset, now_ms):
         if part == admin.MEMBERS:
-            image = self._replica.raft.configuration.encode()
+            data = self._replica.raft.configuration.encode()
         elif part == admin.WEAR:
-            image = counts.encode_wear(self._storage, self._status.uptime_s(now_ms))
+            data = counts.encode_wear(self._storage, self._status.uptime_s(now_ms))
         elif part == admin.COUNTS:
-            image = self._encode_counts()
+            data = self._encode_counts()
         elif part == admin.NEIGHBOURS:
             self._neighbours.listen()
-            image = self._neighbours.encode()
+            data = self._neighbours.encode()
         elif part == admin.APP_STATUS:
-            image = self._apps.status(now_ms)
+            data = self._apps.status(now_ms)
         elif part == admin.GATEWAY_STATUS:
-            image = b"" if self._gateway is None else self._gateway.status()
+            data = b"" if self._gateway is None else self._gateway.status()
         elif part == admin.FIRMWARE:
             from raftnow.firmware.apps import patches
 
-            image = patches.status()
+            data = patches.status()
         else:
-            image = self._replica.state_machine.snapshot()
-        self._status.send(dst, request, part, image, offset, now_ms)
+            data = self._replica.state_machine.snapshot()
+        self._status.send(dst, request, part, data, offset, now_ms)

@@ -250,30 +250,30 @@ class KeyValueStore:
             chunks.append(_packed(self.values[key]))
         return b"".join(chunks)
 
-    def restore(self, image: bytes) -> None:
+    def restore(self, data: bytes) -> None:
         """Take over a snapshot (bytes).
 
         Raises ValueError, and changes nothing, if it is damaged or too large.
         """
-        if len(image) > self.bytes_max:
+        if len(data) > self.bytes_max:
             text = "a snapshot of %d bytes, and the store has space for %d"
-            raise ValueError(text % (len(image), self.bytes_max))
+            raise ValueError(text % (len(data), self.bytes_max))
         values = {}
         digest = at = 0
         last = False, -1
-        while at < len(image):
+        while at < len(data):
             begin = at
-            key, at = _read(image, at)
-            value, at = _read(image, at)
+            key, at = _read(data, at)
+            value, at = _read(data, at)
             # In ascending order, so that no key comes twice.
             order = isinstance(key, str), key
             if key is None or value is None or order <= last:
                 raise ValueError("not the snapshot of a store: wrong at byte %d" % begin)
             last = order
             values[key] = value
-            digest = digest + crc32(image[begin:at]) & _DIGEST_MAX
+            digest = digest + crc32(data[begin:at]) & _DIGEST_MAX
         before, self.values = self.values, values
-        self._size, self._digest = len(image), digest
+        self._size, self._digest = len(data), digest
         if self.changed is not None:
             for key in set(before) | set(self.values):
                 if self.values.get(key) != before.get(key):

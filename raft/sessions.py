@@ -5,7 +5,7 @@
                the state machine
     fence      field u8, value u32; present if `waiting` has 0x80 set
     shared     the cluster metadata: five fields, u32 each, 0 at first
-    image      shared, then for each session, the longest open first: id u32, client, oldest u32,
+    data       shared, then for each session, the longest open first: id u32, client, oldest u32,
                used u32, count u8, then for each result that is kept: slot u8, result u8, index
                u32
 
@@ -229,28 +229,26 @@ class Sessions:
             parts.append(record)
         return shared_entry(self.shared) + b"".join(parts)
 
-    def restore(self, image: bytes, state: bytes) -> None:
-        """Take over `image`, a table as `snapshot` makes it, and `state`, a snapshot of the state
+    def restore(self, data: bytes, state: bytes) -> None:
+        """Take over `data`, a table as `snapshot` makes it, and `state`, a snapshot of the state
         machine. Raises ValueError, and changes nothing, if one of them is damaged."""
-        if len(image) < _SHARED_SIZE:
+        if len(data) < _SHARED_SIZE:
             raise ValueError("not a table of sessions: too short")
         found = []
         at = _SHARED_SIZE
-        while at < len(image):
+        while at < len(data):
             end = at + _RECORD
-            if end <= len(image):
-                end += image[end - 1] * (1 + _RESULT)
-            if end > len(image) or len(found) == SESSIONS_MAX:
+            if end <= len(data):
+                end += data[end - 1] * (1 + _RESULT)
+            if end > len(data) or len(found) == SESSIONS_MAX:
                 raise ValueError("not a table of sessions: wrong at byte %d" % at)
-            session = _Session(unpack_from("<I", image, at)[0], bytes(image[at + 4 : at + 11]))
-            session.oldest, session.used = unpack_from("<II", image, at + 11)
+            session = _Session(unpack_from("<I", data, at)[0], bytes(data[at + 4 : at + 11]))
+            session.oldest, session.used = unpack_from("<II", data, at + 11)
             for result in range(at + _RECORD, end, 1 + _RESULT):
-                offset = image[result] % WINDOW * _RESULT
-                session.results[offset : offset + _RESULT] = image[
-                    result + 1 : result + 1 + _RESULT
-                ]
+                offset = data[result] % WINDOW * _RESULT
+                session.results[offset : offset + _RESULT] = data[result + 1 : result + 1 + _RESULT]
             found.append(session)
             at = end
         self.state_machine.restore(state)
-        self.shared = unpack_from("<5I", image)
+        self.shared = unpack_from("<5I", data)
         self._open = found

@@ -86,7 +86,7 @@ def text_of(found):
         found.vote,
         snapshot.index,
         snapshot.term,
-        crc32(snapshot.image),
+        crc32(snapshot.data),
         len(found.entries),
         crc,
     )

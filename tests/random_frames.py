@@ -10,7 +10,7 @@ class RandomFrames:
     """Frames of the cluster with the hash `cluster`, sealed with `secret`; `rng` (a
     tools.sim.rng.Rng) fills in what nobody asks for.
 
-    `data`: what entries and free bytes may hold, such as commands and images.
+    `data`: what entries and free bytes may hold, such as commands and snapshots.
     """
 
     def __init__(self, rng, cluster, secret):

@@ -313,7 +313,7 @@ COMMANDS = {
 
 @given(st.sampled_from(sorted(COMMANDS, key=str)), st.data())
 @SMALL
-def test_a_state_machine_survives_every_command_and_image(state_machine, data):
+def test_a_state_machine_survives_every_command_and_snapshot(state_machine, data):
     one, other = state_machine(), state_machine()
     known = st.sampled_from(COMMANDS[state_machine])
     for command in data.draw(st.lists(nearly(known), max_size=9)):
@@ -321,13 +321,13 @@ def test_a_state_machine_survives_every_command_and_image(state_machine, data):
         code = one.apply(command)
         assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
     state_machine().restore(one.snapshot())  # whatever was applied, a node can start again
-    image = data.draw(nearly(st.just(one.snapshot())))
+    snapshot_data = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()
     try:
-        other.restore(image)
+        other.restore(snapshot_data)
     except ValueError:
-        image = before
-    assert other.snapshot() == image
+        snapshot_data = before
+    assert other.snapshot() == snapshot_data
 
 
 @given(nearly(st.just(bytes((1, 2, 1, 0, 0, 0, 0, 0)))))

@@ -144,7 +144,7 @@ class Journal:
     def snapshot(self, snapshot):
         """Write `snapshot`, which replaces the entries up to its index. Later entries stay only if
         the log has the same entry at that index (§7)."""
-        for offset in range(0, max(len(snapshot.image), 1), _CHUNK):
+        for offset in range(0, max(len(snapshot.data), 1), _CHUNK):
             self._chunk(snapshot, offset)
 
     def needs_compaction(self):
@@ -172,14 +172,14 @@ class Journal:
 
     def _chunk(self, snapshot, offset):
         self._close()
-        chunk = snapshot.image[offset : offset + _CHUNK]
+        chunk = snapshot.data[offset : offset + _CHUNK]
         pack_into(
             "<IIHH",
             self._buf,
             _HEAD,
             _counter(snapshot.index),
             _counter(snapshot.term),
-            len(snapshot.image),
+            len(snapshot.data),
             offset,
         )
         self._buf[_HEAD + 12 : _HEAD + 12 + len(chunk)] = chunk

@@ -90,17 +90,17 @@ class AppStatus:
 
 
 class Push:
-    """Sends `image`, the app `number`, to `nodes` (their ids). Call `step` until it returns
+    """Sends `bundle`, the app `number`, to `nodes` (their ids). Call `step` until it returns
     True. Then `problem` is a sentence if it failed; else `holds` are the nodes that have the
     app. `silent`: those that do not answer."""
 
-    def __init__(self, client: Client, number: int, image: bytes, nodes: list[int]):
+    def __init__(self, client: Client, number: int, bundle: bytes, nodes: list[int]):
         self.holds: list[int] = []
         self.silent: list[int] = []
         self.problem = ""
         self._client = client
         self._number = number
-        self._image = image
+        self._bundle = bundle
         self._nodes = nodes
         self._count = len(nodes)
         self._tries = 1
@@ -114,7 +114,7 @@ class Push:
         if self._missing:
             if now_ms >= self._due_ms:
                 offset = self._missing.pop(0)
-                length = self._client.send_app_chunk(self._number, self._image, offset, now_ms)
+                length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
                 self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
                 turn, rest = divmod(len(self._missing), ASK_EVERY)
                 if not rest:  # its answer shows how far it is, also in other windows
@@ -130,7 +130,7 @@ class Push:
 
     def _take_answers(self, now_ms):
         """See which chunks the nodes miss; True if all is done."""
-        needed_kb = len(self._image) // 1024 + SPARE_KB
+        needed_kb = len(self._bundle) // 1024 + SPARE_KB
         wanted = set()
         has_turn = not self._rounds
         self.holds = []
@@ -159,7 +159,7 @@ class Push:
         self._readings = []
         if not wanted and self.silent and 2 * len(self.holds) <= self._count:
             return self._try_again()
-        self._missing = sorted(offset for offset in wanted if offset < len(self._image))
+        self._missing = sorted(offset for offset in wanted if offset < len(self._bundle))
         self._rounds += 1
         if not has_turn:
             self._due_ms = now_ms + STEP_MS

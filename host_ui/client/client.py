@@ -217,16 +217,16 @@ class Client:
         words = "%s: %d" % (ADMIN_TEXTS[operation], target)
         return self._start(node, now_ms, words, target=target, operation=operation)
 
-    def send_app_chunk(self, app: int, image: bytes, offset: int, now_ms: int) -> int:
-        """Send all nodes the next part of an app: as much of `image` after `offset` as fits
+    def send_app_chunk(self, app: int, bundle: bytes, offset: int, now_ms: int) -> int:
+        """Send all nodes the next part of an app: as much of `bundle` after `offset` as fits
         into a frame. Returns the length of the frame."""
         message = Message()
         message.type = APP_CHUNK
         message.dst = EVERYONE
         message.digest = app
-        message.total = len(image)
+        message.total = len(bundle)
         message.offset = offset
-        message.data = image[offset : offset + FREE_IN_APP_CHUNK]
+        message.data = bundle[offset : offset + FREE_IN_APP_CHUNK]
         return self._send(message, now_ms)
 
     def fault(

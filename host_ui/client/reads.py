@@ -39,7 +39,7 @@ TURNS = (APP_STATUS, MEMBERS, WEAR)  # what to ask for, in turn, if the store is
 
 # How to decode what is not the store.
 _READ = {
-    MEMBERS: lambda image: decode(image).members,
+    MEMBERS: lambda data: decode(data).members,
     COUNTS: counts.decode,
     NEIGHBOURS: neighbours.decode,
     WEAR: counts.decode_wear,

@@ -36,10 +36,10 @@ _NOTHING = "nothing"
 # The contents.
 
 
-def store_of(image: bytes) -> KeyValueStore:
-    """The store of the snapshot `image`, of any size. Raises ValueError."""
+def store_of(data: bytes) -> KeyValueStore:
+    """The store of the snapshot `data`, of any size. Raises ValueError."""
     store = KeyValueStore(0xFFFF)
-    store.restore(image)
+    store.restore(data)
     return store
 
 

@@ -12,7 +12,7 @@ RUNS_MS = 1000  # after this time, the nodes run the new app
 
 
 class AppDrop:
-    """`load(path, is_source)` returns (name, image, number) of an app, or raises ValueError.
+    """`load(path, is_source)` returns (name, bundle, number) of an app, or raises ValueError.
     Simulated nodes get the source. `show_text(text)` shows the progress. Call `tick` regularly."""
 
     def __init__(self, link: Link, load: Callable, show_text: Callable[[str], None]):
@@ -26,11 +26,11 @@ class AppDrop:
 
     def take(self, path: str, model: Model) -> None:
         """Send the app to the nodes that are heard. Raises ValueError if it cannot run."""
-        self._name, image, self._number = self._load(
+        self._name, bundle, self._number = self._load(
             path, self._link.client.subscription.state is not None
         )
         nodes = [node.node_id for node in model.nodes.values() if not node.silent]
-        self._push = Push(self._link.client, self._number, image, nodes)
+        self._push = Push(self._link.client, self._number, bundle, nodes)
         self._show_text(f"sending {self._name} to {len(nodes)} nodes")
 
     def tick(self, now_ms: int) -> None:

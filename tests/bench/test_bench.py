@@ -120,7 +120,7 @@ def test_a_node_gets_each_chunk_of_a_snapshot_once():
         cluster.world.restart(me)
     cluster.settled()
     leader = cluster.world.nodes[cluster.world.leader()].raft
-    chunks = len(off) * -(-len(leader.snapshot.image) // FREE_IN_SNAPSHOT)
+    chunks = len(off) * -(-len(leader.snapshot.data) // FREE_IN_SNAPSHOT)
     for kind in (SNAPSHOT, SNAPSHOT_ACK):  # one may meet a heartbeat on the air, and comes again
         assert chunks <= sum(said == kind for said, _ in kinds) <= chunks + 1
     assert sum(kind == APPEND and is_long for kind, is_long in kinds) <= 3 * len(off)

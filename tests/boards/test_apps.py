@@ -109,7 +109,7 @@ def test_a_folder_is_one_app_whose_files_know_each_other(tmp_path):
         "import rooms\nfrom raftnow.firmware.cluster import Cluster\n" + MAIN
     )
     app = load(tmp_path)
-    assert app.name == "house.py" and app.image.startswith(b"house ")
+    assert app.name == "house.py" and app.bundle.startswith(b"house ")
     assert app == load(tmp_path), "the same each time"
     (tmp_path / "other.py").write_text(MAIN)
     with pytest.raises(BoardError, match="more than one"):
@@ -127,7 +127,7 @@ def test_boards_have_these_modules():
 def test_examples_can_be_pushed():
     for path in (ROOT / "examples").glob("*.py"):
         if "async def main" in path.read_text():
-            assert len(load(path).image) < 4096
+            assert len(load(path).bundle) < 4096
 
 
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])

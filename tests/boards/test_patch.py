@@ -33,7 +33,7 @@ def test_only_changed_modules_are_sent(root):
     change(root, "raft/log.py", "firmware/led.py")
     (root / "raft/new.py").write_text("x = 1\n")
     made = patch.make(HASHES, root)
-    names = made.image.split(b"\n")[0].decode().split()[::2]
+    names = made.bundle.split(b"\n")[0].decode().split()[::2]
     assert names == [patches.firmware_name(HASHES), "raft/log", "raft/new", "firmware/led"]
     assert made.name == "raft/log.py, raft/new.py, firmware/led.py" and made.number
 

@@ -67,17 +67,17 @@ class Workshop(Testbed):
                 return True
         return False
 
-    def push(self, image):
-        return Push(self.client, number_of(image), image, list(self.nodes))
+    def push(self, bundle):
+        return Push(self.client, number_of(bundle), bundle, list(self.nodes))
 
-    def activate(self, image, operation=ADMIN_RUN):
+    def activate(self, bundle, operation=ADMIN_RUN):
         """The admin request that follows a push, as a generator: it yields True at the end."""
         while True:
             command = None
             if self.leader():
                 leader = self.leader().number
                 command = self.client.admin_request(
-                    leader, operation, number_of(image), self.now_ms
+                    leader, operation, number_of(bundle), self.now_ms
                 )
             while command and not command.finished:
                 yield False
@@ -85,13 +85,13 @@ class Workshop(Testbed):
                 yield True
             yield False
 
-    def pushes(self, image, operation=ADMIN_RUN):
+    def pushes(self, bundle, operation=ADMIN_RUN):
         """A push and the admin request that follows, as `activate`."""
-        push = self.push(image)
+        push = self.push(bundle)
         while not push.step(self.now_ms):
             yield False
         assert not push.problem
-        yield from self.activate(image, operation)
+        yield from self.activate(bundle, operation)
 
     def apps(self):
         return {node.driver.apps.runs for node in self.on()}
@@ -102,11 +102,11 @@ class Workshop(Testbed):
         return leader and self.apps() == {leader.raft.sessions.shared[metadata.APP]}
 
 
-def number_of(image):
-    return app_files.number_of(app_files.sha256(image).digest())
+def number_of(bundle):
+    return app_files.number_of(app_files.sha256(bundle).digest())
 
 
-def image_of(letter, size=SIZE):
+def bundle_of(letter, size=SIZE):
     return (b"lamp %d\n" % size + letter * size)[:size]
 
 
@@ -133,8 +133,8 @@ def workshop(monkeypatch):
 def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
     """One frame in ten is lost on each way."""
     shop = workshop(loss=0.1)
-    image = image_of(b"a")
-    push = shop.push(image)
+    bundle = bundle_of(b"a")
+    push = shop.push(bundle)
     began_ms = shop.now_ms
     took_ms = []
 
@@ -157,9 +157,9 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
     shares = [AppStatus.read(one.data).share(SIZE) for one in make_message]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
-    activation = shop.activate(image)
+    activation = shop.activate(bundle)
     assert shop.run(2000, lambda: next(activation))
-    assert shop.run(500, lambda: shop.apps() == {number_of(image)})
+    assert shop.run(500, lambda: shop.apps() == {number_of(bundle)})
     assert shop.now_ms - began_ms < 10_000
 
 
@@ -167,7 +167,7 @@ def test_a_push_that_fails_says_why(workshop):
     shop = workshop(n=3)
     shop[1].off()
     shop[2].off()
-    push = shop.push(image_of(b"a"))
+    push = shop.push(bundle_of(b"a"))
     assert shop.run(20_000, lambda: push.step(shop.now_ms))
     what = "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on?"
     assert push.problem == what
@@ -176,7 +176,7 @@ def test_a_push_that_fails_says_why(workshop):
 def test_a_client_waits_no_longer_than_for_an_erase(workshop):
     """All nodes erase at the same moment, as the same chunk begins a sector on each."""
     shop = workshop()
-    push = shop.push(image_of(b"a"))
+    push = shop.push(bundle_of(b"a"))
     writes = []
 
     def step():
@@ -195,8 +195,8 @@ def test_all_nodes_run_one_app_in_the_end_whatever_loses_its_power(workshop):
     runs = 0
     ended = []
     for moment in range(20):
-        image = image_of(bytes([65 + moment]), 2000)
-        pushing = shop.pushes(image)
+        bundle = bundle_of(bytes([65 + moment]), 2000)
+        pushing = shop.pushes(bundle)
         shop.run(30 * moment, lambda pushing=pushing: next(pushing))
         leader = shop.leader().number
         follower = leader % 3 + 1
@@ -214,8 +214,8 @@ def test_all_nodes_run_one_app_in_the_end_whatever_loses_its_power(workshop):
         assert not has_client or shop.run(30_000, lambda pushing=pushing: next(pushing)), moment
         assert shop.run(20_000, shop.is_one), moment
         after = shop.apps().pop()
-        assert after in (runs, number_of(image)), moment
-        ended.append(after == number_of(image))
+        assert after in (runs, number_of(bundle)), moment
+        ended.append(after == number_of(bundle))
         runs = after
     assert ended.count(True) >= 15 and not all(ended)
 
@@ -224,22 +224,22 @@ def test_a_node_that_was_off_gets_it_from_the_others(workshop):
     shop = workshop(loss=0.1)
     shop[1].off()
     shop[2].off()
-    image = image_of(b"a")
-    push = shop.push(image)
+    bundle = bundle_of(b"a")
+    push = shop.push(bundle)
     assert shop.run(20_000, lambda: push.step(shop.now_ms))
     assert sorted(push.holds) == [3, 4, 5] and sorted(push.silent) == [1, 2]
-    activation = shop.activate(image)
+    activation = shop.activate(bundle)
     assert shop.run(2000, lambda: next(activation))
     shop.frames.clear()
     shop.boot(1, 2)
-    assert shop.run(20_000, lambda: shop.apps() == {number_of(image)})
+    assert shop.run(20_000, lambda: shop.apps() == {number_of(bundle)})
     said = len(shop.recorded(APP_CHUNK))
     assert said < 1.6 * app_files.count_chunks(SIZE), "a chunk that one node asks for reaches both"
 
 
 def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
     shop = workshop()
-    push = shop.push(image_of(b"a"))
+    push = shop.push(bundle_of(b"a"))
     assert not shop.run(2000, lambda: push.step(shop.now_ms))
     shop.has_collector = False
     assert not shop.run(9000, lambda: push.step(shop.now_ms))
@@ -250,10 +250,10 @@ def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
 
 def test_recorded_chunks_and_strangers_bring_no_app(workshop):
     shop = workshop(n=3)
-    old, new = image_of(b"a", 500), image_of(b"b", 500)
+    old, new = bundle_of(b"a", 500), bundle_of(b"b", 500)
     sent = []
-    for image in (old, new):
-        push = shop.pushes(image)
+    for bundle in (old, new):
+        push = shop.pushes(bundle)
         assert shop.run(9000, lambda push=push: next(push))
         assert shop.run(500, shop.is_one)
         sent.append([frame for frame in shop.from_client if frame[1] == APP_CHUNK])
@@ -277,32 +277,32 @@ def test_a_patch_arrives_like_an_app_and_recorded_admin_requests_change_nothing(
     shop = workshop(n=3)
     shop[3].off()
     for letter in b"ab":
-        image = image_of(bytes([letter]), 500)
-        push = shop.push(image)
+        bundle = bundle_of(bytes([letter]), 500)
+        push = shop.push(bundle)
         assert shop.run(20_000, lambda push=push: push.step(shop.now_ms))
-        activation = shop.activate(image, ADMIN_PATCH)
+        activation = shop.activate(bundle, ADMIN_PATCH)
         assert shop.run(2000, lambda activation=activation: next(activation))
     shop.boot(3)
 
     def patches():
         return {node.identity.numbers.get(nvs.PATCH) for node in shop.on()}
 
-    assert shop.run(20_000, lambda: patches() == {number_of(image)}), "one node was off at first"
+    assert shop.run(20_000, lambda: patches() == {number_of(bundle)}), "one node was off at first"
     assert shop.apps() == {0}
     recorded = [frame for frame in shop.from_client if frame[1] == ADMIN_REQUEST]
     assert len(recorded) >= 2
     for node in shop.on():
         node.radio.inbox.extend(recorded)
     shop.run(2000)
-    assert patches() == {number_of(image)}
+    assert patches() == {number_of(bundle)}
 
 
 def test_a_recorded_chunk_does_not_stop_a_node_from_asking(workshop):
     """An old chunk, recorded and sent again each second."""
     shop = workshop(n=3)
     shop[1].off()
-    image = image_of(b"a")
-    push = shop.pushes(image)
+    bundle = bundle_of(b"a")
+    push = shop.pushes(bundle)
     assert shop.run(20_000, lambda: next(push))
     recorded = [frame for frame in shop.from_client if frame[1] == APP_CHUNK][0]
     shop.run(3000)
@@ -318,9 +318,9 @@ def test_a_recorded_chunk_does_not_stop_a_node_from_asking(workshop):
 
 def test_an_app_that_fails_on_most_nodes_is_taken_back_once(workshop):
     shop = workshop(n=3)
-    good, bad = image_of(b"a", 500), image_of(b"b", 500)
-    for image in (good, bad):
-        push = shop.pushes(image)
+    good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
+    for bundle in (good, bad):
+        push = shop.pushes(bundle)
         assert shop.run(9000, lambda push=push: next(push))
         assert shop.run(500, shop.is_one)
     shop[1].driver.apps.give_up()
@@ -336,15 +336,15 @@ def test_an_app_that_fails_on_most_nodes_is_taken_back_once(workshop):
 
 def test_the_reason_is_shown_until_the_next_push(workshop):
     shop = workshop(n=3)
-    good, bad = image_of(b"a", 500), image_of(b"b", 500)
+    good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
 
     def complaint():
         reading = shop.client.read(1, shop.now_ms, STALE, APP_STATUS)
         assert shop.run(1000, lambda: reading.finished)
         return reading.values.complaint
 
-    for image in (good, bad):
-        push = shop.pushes(image)
+    for bundle in (good, bad):
+        push = shop.pushes(bundle)
         assert shop.run(9000, lambda push=push: next(push))
         assert shop.run(500, shop.is_one)
     for number in (1, 2):
@@ -363,21 +363,23 @@ def test_the_reason_is_shown_until_the_next_push(workshop):
 def test_an_app_that_has_run_well_is_not_taken_back(workshop):
     """It may fail on all nodes at the same time later, for example without a leader."""
     shop = workshop(n=3)
-    image = image_of(b"a", 500)
-    push = shop.pushes(image)
+    bundle = bundle_of(b"a", 500)
+    push = shop.pushes(bundle)
     assert shop.run(9000, lambda: next(push) and shop.is_one())
     for number in shop.nodes:
         shop[number].driver.apps.works()
         shop[number].driver.apps.give_up()
     shop.run(5000)
-    assert shop.apps() == {number_of(image)}
+    assert shop.apps() == {number_of(bundle)}
 
 
 def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
     """One after the other. A complete app stays until its client has started it."""
     shop = workshop(n=3, loss=0.05)
-    images = [image_of(b"a"), image_of(b"b")]
-    waiting = [shop.pushes(image) for image in images] + [shop.pushes(image_of(b"c"), ADMIN_PATCH)]
+    bundles = [bundle_of(b"a"), bundle_of(b"b")]
+    waiting = [shop.pushes(bundle) for bundle in bundles] + [
+        shop.pushes(bundle_of(b"c"), ADMIN_PATCH)
+    ]
 
     def are_done():
         waiting[:] = [one for one in waiting if not next(one)]
@@ -385,8 +387,8 @@ def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
 
     assert shop.run(60_000, are_done)
     assert shop.run(10_000, shop.is_one)
-    assert shop.apps() < {number_of(image) for image in images}
-    patches = {number_of(image_of(b"c"))}
+    assert shop.apps() < {number_of(bundle) for bundle in bundles}
+    patches = {number_of(bundle_of(b"c"))}
     assert shop.run(
         10_000, lambda: {b.identity.numbers.get(nvs.PATCH) for b in shop.on()} == patches
     )
@@ -395,10 +397,10 @@ def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
 def test_a_node_with_a_damaged_copy_is_not_asked_for_ever(workshop):
     shop = workshop(n=3)
     shop[1].off()
-    image = image_of(b"a", 2000)
-    push = shop.pushes(image)
+    bundle = bundle_of(b"a", 2000)
+    push = shop.pushes(bundle)
     assert shop.run(20_000, lambda: next(push))
-    damaged = shop[2].files.open("program.%d" % number_of(image), "wb")
+    damaged = shop[2].files.open("program.%d" % number_of(bundle), "wb")
     damaged.write(bytes(2100) + bytes(range(10)) + (2000).to_bytes(2, "little"))
     damaged.close()
     shop.boot(1)
@@ -420,8 +422,8 @@ def test_a_node_that_finds_no_leader_with_a_new_patch_removes_it(workshop):
 def test_a_node_with_a_full_flash_writes_nothing_and_asks_rarely(workshop):
     shop = workshop(n=3)
     shop[1].off()
-    image = image_of(b"a", 2000)
-    push = shop.pushes(image)
+    bundle = bundle_of(b"a", 2000)
+    push = shop.pushes(bundle)
     assert shop.run(20_000, lambda: next(push))
     shop[1].files = MemoryFiles(free_kb=0)
     shop.boot(1)
@@ -435,7 +437,7 @@ def test_a_push_says_which_flash_is_full(workshop):
     for free_kb in (9, 100):
         shop[2].files = MemoryFiles(free_kb)
         shop.boot(2)
-        push = shop.push(image_of(b"a"))
+        push = shop.push(bundle_of(b"a"))
         assert shop.run(20_000, lambda push=push: push.step(shop.now_ms) or push.problem)
         assert push.problem.startswith("node 2 has only 9 KB free") == (free_kb == 9)
     assert sorted(push.holds) == [1, 2, 3]
@@ -444,21 +446,21 @@ def test_a_push_says_which_flash_is_full(workshop):
 def test_a_node_restarts_with_the_patch_that_it_was_told(workshop):
     """The admin request may arrive before the patch."""
     shop = workshop(n=3)
-    image = image_of(b"a", 500)
-    shop[1].driver.apps.restart(number_of(image))
+    bundle = bundle_of(b"a", 500)
+    shop[1].driver.apps.restart(number_of(bundle))
     shop.run(1000)
     assert not shop.done
-    push = shop.pushes(image, ADMIN_PATCH)
+    push = shop.pushes(bundle, ADMIN_PATCH)
     assert shop.run(9000, lambda: next(push))
     assert shop.run(1000, lambda: shop.done)
-    assert shop.done[0] == (1, "to take patch %d" % number_of(image))
-    assert shop[1].identity.numbers.get(nvs.PATCH) == number_of(image)
+    assert shop.done[0] == (1, "to take patch %d" % number_of(bundle))
+    assert shop[1].identity.numbers.get(nvs.PATCH) == number_of(bundle)
 
 
 def test_a_damaged_file_does_not_stop_a_node(workshop):
     """Its last bytes say where the chunks are, and may say anything."""
     shop = workshop(n=3)
-    push = shop.pushes(image_of(b"a", 2000))
+    push = shop.pushes(bundle_of(b"a", 2000))
     assert shop.run(20_000, lambda: next(push))
     (number,) = app_files.numbers(shop[2].files)
     for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):

@@ -73,16 +73,16 @@ class FakeNode:
 
     def status(self, to, request, values, offset=0, size=None, **fields):
         store = holding(values)
-        image = store.snapshot()
+        snapshot_data = store.snapshot()
         given = {"applied_index": 7, "digest": store.digest(), **fields}
-        end = len(image) if size is None else offset + size
+        end = len(snapshot_data) if size is None else offset + size
         return self.says(
             STATUS,
             to,
             request=request,
-            total=len(image),
+            total=len(snapshot_data),
             offset=offset,
-            data=image[offset:end],
+            data=snapshot_data[offset:end],
             **given,
         )
 
@@ -565,8 +565,10 @@ def test_a_store_in_chunks():
             one.datagram(chunk, now_ms)
     assert offsets == [0, 150, 300]
     assert one.stores() == {3: (7, dict(enumerate(values)))}
-    images = [h.store for h in one.received() if h.store]
-    assert [store_text.store_of(image).values for image in images] == [dict(enumerate(values))]
+    snapshots = [h.store for h in one.received() if h.store]
+    assert [store_text.store_of(snapshot_data).values for snapshot_data in snapshots] == [
+        dict(enumerate(values))
+    ]
 
 
 def test_chunks_of_two_applied_indexes_are_never_joined():

@@ -32,9 +32,9 @@ def push(world, name, source):
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
     apps = world.nodes[leader].driver.apps
-    for offset in range(0, len(app.image), FREE_IN_APP_CHUNK):
-        chunk = {"digest": app.number, "total": len(app.image), "offset": offset}
-        chunk["data"] = app.image[offset : offset + FREE_IN_APP_CHUNK]
+    for offset in range(0, len(app.bundle), FREE_IN_APP_CHUNK):
+        chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
+        chunk["data"] = app.bundle[offset : offset + FREE_IN_APP_CHUNK]
         world.touch(
             leader,
             lambda _, p=chunk: apps.deployment().on_app_chunk(

@@ -205,7 +205,7 @@ def can_be(history):
     """Try all orders, with and without each indeterminate change: True if one gives these
     answers."""
 
-    def goes_on(image, left):
+    def goes_on(snapshot_data, left):
         if all(operation.code == INDETERMINATE for operation in left):
             return True
         for operation in left:
@@ -213,7 +213,7 @@ def can_be(history):
             if any(precedes(other, operation) for other in rest):
                 continue
             store = KeyValueStore()
-            store.restore(image)
+            store.restore(snapshot_data)
             if fits(store, operation) and goes_on(store.snapshot(), rest):
                 return True
         return False
@@ -226,7 +226,7 @@ def heard(draw):
     """(a history of a real state machine, the same with one answer or time changed)."""
     history, store = OperationHistory(), KeyValueStore()
     key = draw(st.sampled_from((0, "a")))
-    images = [store.snapshot()]
+    snapshots = [store.snapshot()]
     shown = 0
     for moment in range(30, 30 + 10 * draw(st.integers(1, 7)), 10):
         early, late = draw(st.integers(0, 25)), draw(st.integers(0, 25))
@@ -236,9 +236,9 @@ def heard(draw):
         if kind == "read":
             operation = Operation(kind="read", value=store.get(key), **common)
         elif kind == "stale":
-            shown = draw(st.integers(shown, len(images) - 1))
+            shown = draw(st.integers(shown, len(snapshots) - 1))
             older = KeyValueStore()
-            older.restore(images[shown])
+            older.restore(snapshots[shown])
             common |= {"called_us": moment, "returned_us": moment, "level": STALE}
             operation = Operation(kind="read", value=older.get(key), **common)
         else:
@@ -259,7 +259,7 @@ def heard(draw):
                 if answer != "indeterminate":
                     operation = replace(operation, code=code)
         history.operations.append(operation)
-        images.append(store.snapshot())
+        snapshots.append(store.snapshot())
     at = draw(st.integers(0, len(history.operations) - 1))
     old = history.operations[at]
     if old.kind == "read":

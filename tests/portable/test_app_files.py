@@ -43,19 +43,19 @@ class Elsewhere(TemporaryFolder):
             vfs.umount("/flash")
 
 
-def image_of(letter, size=_SIZE):
+def bundle_of(letter, size=_SIZE):
     return (b"lamp %d rooms 100\n" % (size - 117) + letter * size)[:size]
 
 
-def number_of(image):
-    return app_files.number_of(sha256(image).digest())
+def number_of(bundle):
+    return app_files.number_of(sha256(bundle).digest())
 
 
-def arrive(image, rng):
+def arrive(bundle, rng):
     """All chunks arrive in random order, some of them twice. Returns the app's number."""
-    number = number_of(image)
-    download = app_files.Download(FILES, number, len(image))
-    offsets = list(range(0, len(image), FREE_IN_APP_CHUNK))
+    number = number_of(bundle)
+    download = app_files.Download(FILES, number, len(bundle))
+    offsets = list(range(0, len(bundle), FREE_IN_APP_CHUNK))
     while offsets:
         assert download.wanted() == min(offsets)
         assert not app_files.is_whole(FILES, number)
@@ -65,7 +65,7 @@ def arrive(image, rng):
             & 1
         )
         offsets.remove(offset)
-        data = image[offset : offset + FREE_IN_APP_CHUNK]
+        data = bundle[offset : offset + FREE_IN_APP_CHUNK]
         assert download.take(offset, data) == (not offsets)
         assert not offsets or not download.take(offset, data)
     assert [found for found in download.check() if found is not None] == [True]
@@ -78,16 +78,16 @@ def test_chunks_may_arrive_in_any_order_and_the_flash_hardly_wears():
     with Elsewhere("apps") as folder:
         kept = []
         for letter in b"abcde":
-            image = image_of(bytes([letter]))
+            bundle = bundle_of(bytes([letter]))
             erases = folder.disk.erases if folder.disk else 0
             if len(kept) > 2:
                 app_files.remove(FILES, kept[-3])
-            kept.append(arrive(image, rng))
+            kept.append(arrive(bundle, rng))
             if folder.disk:
                 assert folder.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
             app = app_files.load(FILES, kept[-1])
-            assert b"".join([app.read(at) for at in range(0, _SIZE, FREE_IN_APP_CHUNK)]) == image
-            assert app.read(300) == image[300 : 2 * FREE_IN_APP_CHUNK]
+            assert b"".join([app.read(at) for at in range(0, _SIZE, FREE_IN_APP_CHUNK)]) == bundle
+            assert app.read(300) == bundle[300 : 2 * FREE_IN_APP_CHUNK]
             app.close()
         assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
         assert [app_files.is_whole(FILES, number) for number in kept[-4:]] == [
@@ -100,7 +100,9 @@ def test_chunks_may_arrive_in_any_order_and_the_flash_hardly_wears():
 
 def test_the_modules_of_an_app_are_files_in_a_folder():
     with Elsewhere("apps"):
-        folder = app_files.AppFileSystem(app_files.load(FILES, arrive(image_of(b"a", 500), Rng(2))))
+        folder = app_files.AppFileSystem(
+            app_files.load(FILES, arrive(bundle_of(b"a", 500), Rng(2)))
+        )
         assert folder.names == ["lamp", "rooms"]
         raises(OSError, folder.stat, "/lamp.py")
         assert folder.stat("/rooms.mpy")[0] == 0x8000
@@ -111,14 +113,14 @@ def test_the_modules_of_an_app_are_files_in_a_folder():
 
 
 def test_an_incomplete_or_damaged_app_is_deleted():
-    image = image_of(b"a", 500)
-    number = number_of(image)
+    bundle = bundle_of(b"a", 500)
+    number = number_of(bundle)
     with Elsewhere("apps"):
-        download = app_files.Download(FILES, number, len(image))
-        download.take(0, image[:FREE_IN_APP_CHUNK])
+        download = app_files.Download(FILES, number, len(bundle))
+        download.take(0, bundle[:FREE_IN_APP_CHUNK])
         download.close()
         assert not app_files.is_whole(FILES, number)
-        arrive(image, Rng(3))
+        arrive(bundle, Rng(3))
         with open("program.%d" % number, "r+b") as file:
             file.seek(250)
             file.write(b"b")
@@ -132,9 +134,9 @@ def test_an_incomplete_or_damaged_app_is_deleted():
 
 
 def test_a_wrong_chunk_is_ignored():
-    image = image_of(b"a", 2 * FREE_IN_APP_CHUNK)
+    bundle = bundle_of(b"a", 2 * FREE_IN_APP_CHUNK)
     with Elsewhere("apps"):
-        download = app_files.Download(FILES, 1, len(image))
+        download = app_files.Download(FILES, 1, len(bundle))
         whole = bytes(FREE_IN_APP_CHUNK)
         for offset, data in (
             (1, whole),
@@ -150,15 +152,15 @@ def test_a_wrong_chunk_is_ignored():
 
 def test_an_app_that_does_not_fit_leaves_nothing():
     """With more or less space on the flash, but never enough."""
-    image = image_of(b"a", 40 * FREE_IN_APP_CHUNK)
+    bundle = bundle_of(b"a", 40 * FREE_IN_APP_CHUNK)
     for free in range(0, 4 * _BLOCK, _BLOCK):
         with Elsewhere("apps") as folder:
             if folder.disk:
                 fill(free)
-            download = app_files.Download(FILES, number_of(image), len(image))
+            download = app_files.Download(FILES, number_of(bundle), len(bundle))
             try:
                 for offset in range(0, free + _BLOCK, FREE_IN_APP_CHUNK):
-                    download.take(offset, image[offset : offset + FREE_IN_APP_CHUNK])
+                    download.take(offset, bundle[offset : offset + FREE_IN_APP_CHUNK])
             except OSError:
                 pass
             download.close()
@@ -167,24 +169,24 @@ def test_an_app_that_does_not_fit_leaves_nothing():
 
 def test_an_app_can_arrive_while_another_one_fills_the_flash():
     """It uses the reserve. An app that never becomes complete gives the reserve back."""
-    image = image_of(b"a", 50 * FREE_IN_APP_CHUNK)
+    bundle = bundle_of(b"a", 50 * FREE_IN_APP_CHUNK)
     with Elsewhere("apps") as folder:
         for _ in FILES.keep_reserve():
             pass
         kept_kb = FILES.reserve_kb()
-        assert kept_kb > len(image) // 1024 + SPARE_KB
+        assert kept_kb > len(bundle) // 1024 + SPARE_KB
         for stops_after in (30, 50):
-            download = app_files.Download(FILES, number_of(image), len(image))
+            download = app_files.Download(FILES, number_of(bundle), len(bundle))
             for offset in range(0, stops_after * FREE_IN_APP_CHUNK, FREE_IN_APP_CHUNK):
                 use_all_space(folder)
-                download.take(offset, image[offset : offset + FREE_IN_APP_CHUNK])
+                download.take(offset, bundle[offset : offset + FREE_IN_APP_CHUNK])
             if stops_after < 50:
                 download.close()
                 assert FILES.reserve_kb() == kept_kb
         assert True in download.check()
         assert not folder.disk or 0 < FILES.reserve_kb() < kept_kb
         use_all_space(folder)
-        app_files.remove(FILES, number_of(image))
+        app_files.remove(FILES, number_of(bundle))
         for _ in FILES.keep_reserve():
             pass
         assert FILES.reserve_kb() == kept_kb

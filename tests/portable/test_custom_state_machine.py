@@ -74,6 +74,6 @@ def test_a_bad_snapshot_changes_nothing():
         b"\xff\xff\x00",
         b"".join([set_command(minute, 1) for minute in range(TIMES_MAX + 1)]),
     )
-    for image in bad:
-        raises(ValueError, state_machine.restore, image)
+    for snapshot_data in bad:
+        raises(ValueError, state_machine.restore, snapshot_data)
         assert state_machine.plan == {420: 80}

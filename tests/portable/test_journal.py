@@ -86,7 +86,7 @@ def test_a_rewritten_journal_replaces_the_old_one():
         journal.sync()
         found = recovered(backend)
         assert found.identity == (3, 2, 77) and (found.term, found.vote) == (41, 3)
-        assert found.snapshot.image == bytes(500) and found.entries == [(3, COMMAND, b"eight")]
+        assert found.snapshot.data == bytes(500) and found.entries == [(3, COMMAND, b"eight")]
         written(backend)
 
 
@@ -206,8 +206,8 @@ def test_a_snapshot_discards_entries_of_another_leader():
         journal.recover()
         for index in range(1, 10):
             journal.entry(index, (3, COMMAND, b"x"))
-        journal.snapshot(Snapshot(7, term, b"image"))
-        journal.snapshot(Snapshot(7, term, b"image"))
+        journal.snapshot(Snapshot(7, term, b"state"))
+        journal.snapshot(Snapshot(7, term, b"state"))
         journal.sync()
         found = Journal(MemoryStorage(storage.image)).recover()
         assert found.snapshot.index == 7 and len(found.entries) == left

@@ -60,12 +60,12 @@ def test_whatever_changes_is_told():
     store.changed = lambda key, value: told.append((key, value))
     for command in (set_command("lamp", "on"), set_command("lamp", "on"), add_command(2, 2)):
         store.apply(command)
-    image = store.snapshot()
+    snapshot_data = store.snapshot()
     for command in (delete_command("lamp"), delete_command("lamp"), set_command("door", 1)):
         store.apply(command)
     assert told == [("lamp", "on"), (2, 2), ("lamp", None), ("door", 1)]
     told.clear()
-    store.restore(image)
+    store.restore(snapshot_data)
     assert sorted(told) == [("door", None), ("lamp", "on")]
 
 
@@ -201,8 +201,8 @@ def test_a_bad_snapshot_changes_nothing():
     ]
     for wrong in NOT_UTF8:
         bad.append(bytes([len(wrong)]) + wrong + b"\x00")
-    for image in bad:
-        raises(ValueError, store.restore, image)
+    for snapshot_data in bad:
+        raises(ValueError, store.restore, snapshot_data)
     small = KeyValueStore(len(good) - 1)
     assert "room" in str(raises(ValueError, small.restore, good))
     assert store.values == {"k": 1} and small.get("a") is None

@@ -40,7 +40,7 @@ class FakeStateMachine:
         self.applied.append(bytes(command))
         return self.code
 
-    def restore(self, image):
+    def restore(self, snapshot_data):
         pass
 
 
@@ -64,7 +64,7 @@ def client(number):
 
 
 def restored(network):
-    """Another network, made of the image of `network`."""
+    """Another network, made of the snapshot data of `network`."""
     other = Sessions(FakeStateMachine())
     other.restore(network.snapshot(), b"")
     return other
@@ -243,7 +243,7 @@ def test_what_comes_after_a_snapshot_is_the_same_with_and_without_it():
     assert min(network.ids()) > 1, "sessions have made space in the meantime"
 
 
-def test_every_result_fits_into_an_image():
+def test_every_result_fits_into_a_snapshot():
     """Which is a part of every snapshot, and whose length must fit into 16 bits there."""
     network = full()
     for session in network.ids():
@@ -256,17 +256,19 @@ def test_every_result_fits_into_an_image():
     assert len(network.snapshot()) == 20 + SESSIONS_MAX * (20 + 6 * WINDOW) < 3000
 
 
-def test_a_damaged_image_is_rejected_and_changes_nothing():
+def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
     network = opened(ALICE, BOB)
     for sequence in (1, 2):
         give(network, 2 + sequence, 1, sequence, sequence - 1)
-    image = network.snapshot()
-    whole = (20, 20 + 20 + 2 * 6, len(image))  # no session, one, both
-    for size in range(len(image)):
+    snapshot_data = network.snapshot()
+    whole = (20, 20 + 20 + 2 * 6, len(snapshot_data))  # no session, one, both
+    for size in range(len(snapshot_data)):
         if size not in whole:
-            assert "session" in str(raises(ValueError, network.restore, image[:size], b"")), size
-    raises(ValueError, network.restore, image + b"\x00", b"")
-    assert network.snapshot() == image
+            assert "session" in str(
+                raises(ValueError, network.restore, snapshot_data[:size], b"")
+            ), size
+    raises(ValueError, network.restore, snapshot_data + b"\x00", b"")
+    assert network.snapshot() == snapshot_data
 
 
 # On nodes.

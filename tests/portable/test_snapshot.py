@@ -5,7 +5,7 @@ from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import APPEND, COMMAND, SNAPSHOT, SNAPSHOT_ACK, SUCCESS
 from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings
-from raftnow.raft.snapshot import Snapshot, image_digest, pack
+from raftnow.raft.snapshot import Snapshot, pack, snapshot_digest
 from raftnow.raft.wire import FREE_IN_SNAPSHOT, HEADER_SIZE, TAG_SIZE
 from tests.portable.network import Network, holding, make_message, name, raises, with_leader
 from tests.portable.testbed import Testbed
@@ -164,7 +164,7 @@ def test_a_frame_across_the_snapshot_s_edge_deletes_nothing():
 def chunk(snapshot, offset, data, term=1, src=1, dst=2):
     message = make_message(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
     message.last_index, message.last_term = snapshot.index, snapshot.term
-    message.total, message.digest = len(snapshot.image), image_digest(snapshot.image)
+    message.total, message.digest = len(snapshot.data), snapshot_digest(snapshot.data)
     return message
 
 
@@ -179,35 +179,35 @@ def test_chunks_out_of_order_only_name_what_is_wanted():
     raft = network[2]
     size = FREE_IN_SNAPSHOT
     holding([1000] * 80, network[1].state_machine)
-    snapshot = Snapshot(50, 1, pack(network[1]).image)
-    assert 2 * size < len(snapshot.image) < 3 * size
+    snapshot = Snapshot(50, 1, pack(network[1]).data)
+    assert 2 * size < len(snapshot.data) < 3 * size
     for offset in (size, 2 * size, 0, 0, 2 * size, size):
-        data = snapshot.image[offset : offset + size]
+        data = snapshot.data[offset : offset + size]
         raft.step(chunk(snapshot, offset, data), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 2)]
-    raft.step(chunk(snapshot, 2 * size, snapshot.image[2 * size :]), network.now_ms)
+    raft.step(chunk(snapshot, 2 * size, snapshot.data[2 * size :]), network.now_ms)
     assert raft.ready().snapshot is raft.snapshot
     assert raft.commit_index == raft.applied_index == 50
-    assert wanted(raft) == [(SNAPSHOT_ACK, 50, len(snapshot.image))]
+    assert wanted(raft) == [(SNAPSHOT_ACK, 50, len(snapshot.data))]
 
 
 def test_empty_chunks_take_no_memory():
     network = with_leader()
-    snapshot = Snapshot(50, 1, pack(network[1]).image)
+    snapshot = Snapshot(50, 1, pack(network[1]).data)
     for _ in range(10):
         network[2].step(chunk(snapshot, 0, b""), network.now_ms)
     assert network[2].incoming.chunks == []
 
 
-def test_a_damaged_image_is_wanted_again():
+def test_a_damaged_snapshot_is_wanted_again():
     network = with_leader()
     raft = network[2]
     before = raft.state_machine.snapshot()
-    snapshot = Snapshot(50, 1, pack(network[1]).image)
-    raft.step(chunk(snapshot, 0, b"x" * len(snapshot.image)), network.now_ms)
+    snapshot = Snapshot(50, 1, pack(network[1]).data)
+    raft.step(chunk(snapshot, 0, b"x" * len(snapshot.data)), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
     assert raft.state_machine.snapshot() == before and raft.commit_index == 1
-    raft.step(chunk(snapshot, 0, snapshot.image), network.now_ms)
+    raft.step(chunk(snapshot, 0, snapshot.data), network.now_ms)
     assert raft.commit_index == 50
 
 

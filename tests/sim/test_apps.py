@@ -32,7 +32,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
     assert world.nodes[1].modules() == {}
     late = next(me for me in world.nodes if me != world.leader())
     world.crash(late)
-    world.push(made.image)
+    world.push(made.bundle)
     world.run(1000)
     world.restart(late)
     assert world.run_until_true(lambda: running(world) == {made.number}, 20_000)

@@ -249,8 +249,8 @@ def test_caught_a_snapshot_with_entries_that_are_not_committed(monkeypatch):
 def test_caught_a_snapshot_that_lacks_values(monkeypatch):
     restore = KeyValueStore.restore
 
-    def forgetful(state_machine, image):
-        restore(state_machine, image)
+    def forgetful(state_machine, snapshot_data):
+        restore(state_machine, snapshot_data)
         state_machine.values[0] = 0
 
     monkeypatch.setattr(KeyValueStore, "restore", forgetful)
@@ -330,7 +330,7 @@ def test_caught_a_repeat_applied_twice(monkeypatch):
 def test_caught_a_session_table_that_is_not_in_the_snapshot(monkeypatch):
     """redisraft #568."""
     monkeypatch.setattr(
-        Sessions, "restore", lambda table, image, state: table.state_machine.restore(state)
+        Sessions, "restore", lambda table, snapshot_data, state: table.state_machine.restore(state)
     )
     caught("store", small_logs, 3)
 

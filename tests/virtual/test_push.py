@@ -157,8 +157,8 @@ def test_no_app_stops_a_board_for_good(site):
         code, told = site.push("import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST)
         assert code == 1 and "crashed again" in told, told
     with Link.to(site.cluster) as link:
-        image = b"my lamp 12\n" + bytes(12)
-        bad = PackedApp("my lamp.py", image, number_of(sha256(image).digest()))
+        bundle = b"my lamp 12\n" + bytes(12)
+        bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
         members = link.present()
         send(link, bad, list(members))
         link.admin_request(ADMIN_RUN, bad.number, WAIT_S)

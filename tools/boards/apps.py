@@ -25,10 +25,10 @@ MODULES = """
 
 
 class PackedApp(NamedTuple):
-    """`name`: of its file. `image`: all its modules. `number`: nodes know it by this."""
+    """`name`: of its file. `bundle`: all its modules. `number`: nodes know it by this."""
 
     name: str
-    image: bytes
+    bundle: bytes
     number: int
 
 
@@ -52,12 +52,12 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
         _check_imports(file, trees[file.stem], modules)
     names = sorted(modules, key=lambda name: (name != first[0], name))
     app = pack(first[0] + ".py", {name: modules[name] for name in names})
-    check_app_size(app.name, len(app.image))
+    check_app_size(app.name, len(app.bundle))
     if not is_source:
         return app
     sources = {file.stem: file.read_bytes() for file in files}
     app = pack(app.name, {name: sources[name] for name in names})
-    size = len(app.image)
+    size = len(app.bundle)
     if size > SOURCE_MAX:
         text = "%s: it has %.1f KB, and simulated nodes accept %d KB: leave something out"
         raise BoardError(text % (app.name, size / 1024, SOURCE_MAX // 1024))
@@ -67,16 +67,16 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
 def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
     """Pack `modules`, {name: its .mpy file}, to a PackedApp. BoardError if there are too many."""
     head = " ".join("%s %d" % (module, len(data)) for module, data in modules.items())
-    image = head.encode() + b"\n" + b"".join(modules.values())
+    bundle = head.encode() + b"\n" + b"".join(modules.values())
     if len(head) >= FREE_IN_APP_CHUNK:
         raise BoardError("%s: it has too many files: put several into one" % name)
-    return PackedApp(name, image, number_of(hashlib.sha256(image).digest()))
+    return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
 
 
 def push(link: Link, app: PackedApp, nodes: list[int]) -> list[int]:
     """Send it to these `nodes`, which do not run it yet, and return those that have it now. Raises
     BoardError if most do not get it."""
-    pushed = Push(link.client, app.number, app.image, nodes)
+    pushed = Push(link.client, app.number, app.bundle, nodes)
     if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
         text = "the nodes did not get the whole app in %d s; nothing has changed: try again"
         raise BoardError(text % PUSH_S)

@@ -45,7 +45,7 @@ def update(link: Link, on_progress: Callable[[str], None], root: Path = build.RO
         on_progress("all boards that answer have this firmware")
     elif patch.number:
         on_progress(
-            "%s: %.1f KB for %d boards" % (patch.name, len(patch.image) / 1024, len(boards))
+            "%s: %.1f KB for %d boards" % (patch.name, len(patch.bundle) / 1024, len(boards))
         )
     else:
         on_progress("back to the firmware that came by cable")
@@ -99,7 +99,7 @@ def make(hashes: bytes, root: Path = build.ROOT) -> PackedApp:
         patch = pack(", ".join(changed), modules)
     except BoardError as error:
         raise BoardError(_CABLE % error)
-    check_size(patch.name, len(patch.image), SIZE_MAX, _INSTEAD)
+    check_size(patch.name, len(patch.bundle), SIZE_MAX, _INSTEAD)
     return patch
 
 

@@ -56,7 +56,7 @@ def push(
         members = link.present()
         firmware = look_at_firmware(link, link.wait_leader(ANSWER_S))
         app = load(file, is_source=firmware is not None and not firmware.hashes)
-        size_kb = len(app.image) / 1024
+        size_kb = len(app.bundle) / 1024
         progress("%s: %.1f KB for %d nodes" % (app.name, size_kb, len(members)))
         holders = send(link, app, list(members))
         change(link, members, holders, app.number)

@@ -267,15 +267,15 @@ class Actions:
         """Give all nodes app N."""
         self.push(b"app 500\n" + b"%500d" % number)
 
-    def push(self, image: bytes):
-        """As `raftnow app push`: send `image` (tools.boards.apps) to all nodes that have power,
+    def push(self, bundle: bytes):
+        """As `raftnow app push`: send `bundle` (tools.boards.apps) to all nodes that have power,
         then tell the leader to run it everywhere. Tries for some seconds."""
         message = Message()
         message.type, message.src = APP_CHUNK, FIRST_CLIENT_ID
-        message.digest, message.total = number_of(sha256(image).digest()), len(image)
+        message.digest, message.total = number_of(sha256(bundle).digest()), len(bundle)
         for node in self.alive():
-            for message.offset in range(0, len(image), FREE_IN_APP_CHUNK):
-                message.data = image[message.offset : message.offset + FREE_IN_APP_CHUNK]
+            for message.offset in range(0, len(bundle), FREE_IN_APP_CHUNK):
+                message.data = bundle[message.offset : message.offset + FREE_IN_APP_CHUNK]
                 node.apps.deployment().on_app_chunk(message)
             self._wake(node)
         self._run_app((message.digest, self.now_us + _PATIENCE_US))
