@@ -1,6 +1,6 @@
 """The fields of the cluster metadata: settings on which all nodes agree through the log.
 
-The core replicates them as a tuple of u32, `raft.sessions.shared`, and does not know what they
+The core replicates them as a tuple of u32, `raft.sessions.metadata`, and does not know what they
 mean. These are their positions in it. In every field, 0 means none.
 """
 
@@ -22,6 +22,6 @@ def with_field(metadata: tuple[int, ...], field: int, value: int) -> tuple[int, 
         value: Its new value (u32).
 
     Returns:
-        The argument for `Raft.share`.
+        The argument for `Raft.propose_metadata`.
     """
     return metadata[:field] + (value,) + metadata[field + 1 :]

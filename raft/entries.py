@@ -9,7 +9,7 @@ entry, that of the frame. `length` is that of the data.
 from struct import pack_into, unpack_from
 
 from raftnow.raft.membership import is_configuration
-from raftnow.raft.message import CONFIGURATION, COUNTER_LIMIT, SHARED, const
+from raftnow.raft.message import CONFIGURATION, COUNTER_LIMIT, METADATA, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ def read(frame: "Buffer", at: int, end: int, term: int, entries: "list[Entry]") 
             return "body"
         kind = head & 0x7F
         data = bytes(memoryview(frame)[at : at + size])
-        if kind > SHARED or kind == CONFIGURATION and not is_configuration(data):
+        if kind > METADATA or kind == CONFIGURATION and not is_configuration(data):
             return "body"
         entries.append((term, kind, data))
         at += size

@@ -4,8 +4,8 @@
     commands   session u32, sequence u32, waiting u8, [fence], then for each: length u8, command of
                the state machine
     fence      field u8, value u32; present if `waiting` has 0x80 set
-    shared     the cluster metadata: five fields, u32 each, 0 at first
-    data       shared, then for each session, the longest open first: id u32, client, oldest u32,
+    metadata   the cluster metadata: five fields, u32 each, 0 at first
+    data       metadata, then for each session, the longest open first: id u32, client, oldest u32,
                used u32, count u8, then for each result that is kept: slot u8, result u8, index
                u32
 
@@ -20,7 +20,7 @@ cluster metadata has that value at this point of the log. Otherwise their result
 
 The table is a part of the replicated state, and of snapshots. When it is full, a new session takes
 the place of the one that was used least recently. All that follows from the log alone, and so do
-the cluster metadata in `shared`. The core gives its fields no meaning.
+the cluster `metadata`. The core gives its fields no meaning.
 """
 
 from struct import pack, pack_into, unpack, unpack_from
@@ -32,10 +32,10 @@ from raftnow.raft.message import (
     COUNTER_LIMIT,
     FENCED,
     INDETERMINATE,
+    METADATA,
     NO_SESSION,
     OPEN_SESSION,
     SESSION_COMMAND,
-    SHARED,
     const,
 )
 
@@ -50,7 +50,7 @@ CLIENT_SIZE = const(7)
 _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
 _RESULT = const(5)
-_SHARED_SIZE = const(20)
+_METADATA_SIZE = const(20)
 _RECORD = const(20)  # without the results
 
 
@@ -61,9 +61,9 @@ def client_name(src: int, incarnation: int, epoch: int) -> bytes:
     return bytes(name)
 
 
-def shared_entry(numbers: tuple[int, ...]) -> bytes:
-    """The data of an entry that replaces the five numbers that all nodes share."""
-    return pack("<5I", *numbers)
+def metadata_entry(metadata: tuple[int, ...]) -> bytes:
+    """The data of an entry that replaces the cluster metadata."""
+    return pack("<5I", *metadata)
 
 
 def metadata_fence(field: int, value: int) -> bytes:
@@ -133,7 +133,7 @@ class Sessions:
     def __init__(self, state_machine: "StateMachine") -> None:
         self.state_machine = state_machine
         self._open: list[_Session] = []  # the longest open first
-        self.shared: tuple[int, ...] = (0, 0, 0, 0, 0)
+        self.metadata: tuple[int, ...] = (0, 0, 0, 0, 0)
 
     def apply(self, index: int, kind: int, data: bytes) -> int | None:
         """Apply the entry at `index`; return the result of its last command, None if it has none.
@@ -144,8 +144,8 @@ class Sessions:
             return self.state_machine.apply(data)
         if kind == OPEN_SESSION:
             return self._begin(index, data)
-        if kind == SHARED and len(data) == _SHARED_SIZE:
-            self.shared = unpack("<5I", data)
+        if kind == METADATA and len(data) == _METADATA_SIZE:
+            self.metadata = unpack("<5I", data)
         if kind != SESSION_COMMAND:
             return None
         size = len(data)
@@ -157,7 +157,7 @@ class Sessions:
         if waiting & _HAS_FENCE:
             waiting ^= _HAS_FENCE
             field, value = unpack_from("<BI", data, HEAD_SIZE)
-            is_fenced = field >= len(self.shared) or self.shared[field] != value
+            is_fenced = field >= len(self.metadata) or self.metadata[field] != value
         session = self._find(number)
         if session is None:
             return NO_SESSION
@@ -213,7 +213,7 @@ class Sessions:
         return COMMITTED
 
     def snapshot(self) -> bytes:
-        """The table and the shared numbers as bytes."""
+        """The table and the cluster metadata as bytes."""
         parts = []
         for session in self._open:
             record = bytearray(_RECORD)
@@ -227,15 +227,15 @@ class Sessions:
                     record[19] += 1
                     record += bytes([slot]) + results[at : at + _RESULT]
             parts.append(record)
-        return shared_entry(self.shared) + b"".join(parts)
+        return metadata_entry(self.metadata) + b"".join(parts)
 
     def restore(self, data: bytes, state: bytes) -> None:
         """Take over `data`, a table as `snapshot` makes it, and `state`, a snapshot of the state
         machine. Raises ValueError, and changes nothing, if one of them is damaged."""
-        if len(data) < _SHARED_SIZE:
+        if len(data) < _METADATA_SIZE:
             raise ValueError("not a table of sessions: too short")
         found = []
-        at = _SHARED_SIZE
+        at = _METADATA_SIZE
         while at < len(data):
             end = at + _RECORD
             if end <= len(data):
@@ -250,5 +250,5 @@ class Sessions:
             found.append(session)
             at = end
         self.state_machine.restore(state)
-        self.shared = unpack_from("<5I", data)
+        self.metadata = unpack_from("<5I", data)
         self._open = found

@@ -166,7 +166,9 @@ def unnoticed_changes(text: str) -> list[str]:
 
 
 def test_code_between_steps_changes_the_core_only_through_the_replica():
-    wrong = "self._raft.share(x); raft.outbox.add(x); raft.role = 1; replica.reads.begin(x)"
+    wrong = (
+        "self._raft.propose_metadata(x); raft.outbox.add(x); raft.role = 1; replica.reads.begin(x)"
+    )
     assert len(unnoticed_changes(wrong)) == 4
     paths = [ROOT / "firmware/cluster.py", ROOT / "firmware/node.py"]
     paths += [*ROOT.glob("firmware/gateway/*.py"), *ROOT.glob("firmware/apps/*runner.py")]

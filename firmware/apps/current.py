@@ -70,8 +70,8 @@ class AppManager:
     def tick(self, now_ms):
         """Do what is due; return when there is more to do."""
         raft = self._replica.raft
-        shared = raft.sessions.shared
-        app, before, patch = shared[APP], shared[PREVIOUS_APP], shared[PATCH]
+        metadata = raft.sessions.metadata
+        app, before, patch = metadata[APP], metadata[PREVIOUS_APP], metadata[PATCH]
         missing = 0
         if raft.is_current():
             if app != self.runs:
@@ -124,7 +124,7 @@ class AppManager:
 
     def is_outdated(self) -> bool:
         """True if the cluster runs another app than this node, which is still fetching it."""
-        return self._replica.raft.sessions.shared[APP] != self.runs
+        return self._replica.raft.sessions.metadata[APP] != self.runs
 
     # What the runner of apps reports.
 
@@ -147,8 +147,8 @@ class AppManager:
         and the error of that app follow. Both errors are cut to fit into one frame."""
         deployment = self._deployment
         coming, missing, free_kb = (0, b"", 0) if deployment is None else deployment.progress()
-        shared = self._replica.raft.sessions.shared
-        app, before = shared[APP], shared[PREVIOUS_APP]
+        metadata = self._replica.raft.sessions.metadata
+        app, before = metadata[APP], metadata[PREVIOUS_APP]
         since_s = (now_ms - self._since_ms) // 1000
         head = pack(HEAD, self.runs, app, before, coming, since_s, free_kb, len(missing))
         head += missing + self._module.encode() + b"\n"
@@ -194,17 +194,19 @@ class AppManager:
         if not self.deployment().holds(number):
             raise Busy()
         raft = self._replica.raft
-        shared = raft.sessions.shared
-        if operation == admin.ADMIN_RUN and number != shared[APP]:
-            raft.share(with_field(with_field(shared, PREVIOUS_APP, shared[APP]), APP, number))
-        elif operation == admin.ADMIN_PATCH and number != shared[PATCH]:
-            raft.share(with_field(shared, PATCH, number))
+        metadata = raft.sessions.metadata
+        if operation == admin.ADMIN_RUN and number != metadata[APP]:
+            raft.propose_metadata(
+                with_field(with_field(metadata, PREVIOUS_APP, metadata[APP]), APP, number)
+            )
+        elif operation == admin.ADMIN_PATCH and number != metadata[PATCH]:
+            raft.propose_metadata(with_field(metadata, PATCH, number))
 
     def note_failure(self, peer, number):
         """Leader: app `number` does not work on the node with identity `peer`."""
         raft = self._replica.raft
-        shared = raft.sessions.shared
-        app, before = shared[APP], shared[PREVIOUS_APP]
+        metadata = raft.sessions.metadata
+        app, before = metadata[APP], metadata[PREVIOUS_APP]
         if not number == app == self.runs or number == before:
             return
         nodes = raft.configuration.voters + raft.configuration.learners
@@ -212,7 +214,7 @@ class AppManager:
         if 2 * len(self._fails_on) > len(nodes):
             try:
                 # Both numbers are the same from now on, so this app is not given up in turn.
-                raft.share(with_field(shared, APP, before))
+                raft.propose_metadata(with_field(metadata, APP, before))
             except Busy:
                 pass  # the nodes repeat their reports
 

@@ -139,7 +139,7 @@ class Deployment:
         not know what the cluster runs."""
         if not self._raft.is_current():
             return
-        kept = self._complete[-1:] + [self._running()] + list(self._raft.sessions.shared)
+        kept = self._complete[-1:] + [self._running()] + list(self._raft.sessions.metadata)
         for number in self._complete[:]:
             if number not in kept:
                 self._complete.remove(number)

@@ -1,7 +1,7 @@
 """One node at a time connects the cluster with the MQTT broker ("serves" it), so that Home
 Assistant needs no host.
 
-The leader names that node in the numbers that all nodes share (raft.sessions). It names another
+The leader names that node in the cluster metadata (raft.sessions). It names another
 one if the node is silent, or cannot serve:
 
     leader                                 node 3
@@ -185,7 +185,7 @@ class Gateway:
 
     def _appointment(self) -> int:
         """The latest appointment that this node has applied; 0: there was none."""
-        return self._replica.raft.sessions.shared[GATEWAY]
+        return self._replica.raft.sessions.metadata[GATEWAY]
 
     # The leader.
 
@@ -212,9 +212,9 @@ class Gateway:
         chosen = ([peer for peer in able if peer > server] + able)[0]
         if chosen != server:
             number = ((self._appointment() >> 8) + 1) % _APPOINTMENTS
-            shared = with_field(raft.sessions.shared, GATEWAY, chosen | number << 8)
+            metadata = with_field(raft.sessions.metadata, GATEWAY, chosen | number << 8)
             try:
-                self._replica.for_update().share(shared)
+                self._replica.for_update().propose_metadata(metadata)
             except Busy:
                 return
         self._appointee, self._appointed_ms, self._last_report = chosen, now_ms, None

@@ -109,7 +109,7 @@ class Channels:
         if not raft.is_current():
             return
         self._index = raft.applied_index
-        channel = raft.sessions.shared[metadata.CHANNEL]
+        channel = raft.sessions.metadata[metadata.CHANNEL]
         if not channel or channel == self.home:
             self._next = 0
         elif channel != self._next:
@@ -297,6 +297,6 @@ class Channels:
         such channel."""
         if not 1 <= channel <= CHANNELS:
             raise ValueError("there is no channel %d" % channel)
-        shared = self._raft.sessions.shared
-        if channel != shared[metadata.CHANNEL]:
-            self._raft.share(metadata.with_field(shared, metadata.CHANNEL, channel))
+        fields = self._raft.sessions.metadata
+        if channel != fields[metadata.CHANNEL]:
+            self._raft.propose_metadata(metadata.with_field(fields, metadata.CHANNEL, channel))

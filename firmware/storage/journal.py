@@ -21,7 +21,7 @@ from binascii import crc32
 from struct import pack_into, unpack_from
 
 from raftnow.firmware.storage.base import RECORD_MAX, JournalDamaged
-from raftnow.raft.message import COUNTER_LIMIT, NOBODY, SHARED, const
+from raftnow.raft.message import COUNTER_LIMIT, METADATA, NOBODY, const
 from raftnow.raft.snapshot import Snapshot
 
 _HEAD = const(9)
@@ -315,7 +315,7 @@ class Recovery:
                 raise JournalDamaged(
                     "entry %d at %s leaves a gap in the log" % (index, self.storage.location(at))
                 )
-            if entry_kind > SHARED:
+            if entry_kind > METADATA:
                 raise JournalDamaged(
                     "the entry at %s is of unknown kind %d"
                     % (self.storage.location(at), entry_kind)

@@ -15,7 +15,14 @@ from raftnow.raft.kvstore import (
     parse,
     set_command,
 )
-from raftnow.raft.message import COMMAND, CONFIGURATION, NOOP, OPEN_SESSION, SESSION_COMMAND, SHARED
+from raftnow.raft.message import (
+    COMMAND,
+    CONFIGURATION,
+    METADATA,
+    NOOP,
+    OPEN_SESSION,
+    SESSION_COMMAND,
+)
 from raftnow.raft.sessions import commands_offset
 
 Key = int | str  # its number or name
@@ -28,7 +35,7 @@ OWN_ENTRIES = {
     NOOP: "the first entry of a new leader",
     CONFIGURATION: "the members of the cluster",
     OPEN_SESSION: "a client opens a session",
-    SHARED: "settings of all nodes: the channel, the app, which node serves the broker",
+    METADATA: "cluster metadata: the channel, the app, which node serves the broker",
 }
 _NOTHING = "nothing"
 

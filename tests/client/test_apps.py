@@ -99,7 +99,7 @@ class Workshop(Testbed):
     def is_one(self):
         """True if all nodes run the app of their leader."""
         leader = self.leader()
-        return leader and self.apps() == {leader.raft.sessions.shared[metadata.APP]}
+        return leader and self.apps() == {leader.raft.sessions.metadata[metadata.APP]}
 
 
 def number_of(bundle):

@@ -58,7 +58,7 @@ class House(Testbed):
 
     def named(self):
         """Number of the node that is to serve."""
-        return self.leader().raft.sessions.shared[metadata.GATEWAY] & 0xFF
+        return self.leader().raft.sessions.metadata[metadata.GATEWAY] & 0xFF
 
     def status(self):
         return read_status(self.leader().driver.gateway.status())

@@ -55,7 +55,7 @@ def majority_gone():
     testbed.boot(1, 2, 3, 4, 5)
     testbed.run(1500)
     testbed.write(7)
-    testbed.at_leader(lambda raft: raft.share((6, 0, 0, 0, 0)))
+    testbed.at_leader(lambda raft: raft.propose_metadata((6, 0, 0, 0, 0)))
     gone = (1, 2, 3)
     for number in gone:
         testbed[number].off()
@@ -96,7 +96,9 @@ def recovered():
 
 def test_one_node_continues_and_the_other_joins_it():
     testbed = recovered()
-    assert testbed.rejoined == [5] and testbed.leader().raft.sessions.shared[metadata.CHANNEL] == 6
+    assert (
+        testbed.rejoined == [5] and testbed.leader().raft.sessions.metadata[metadata.CHANNEL] == 6
+    )
     assert testbed.members()[5] == (2, LEARNER), "with a new identity"
     assert {testbed.members()[n] for n in (1, 2, 3)} == {(1, REMOVED)}
     testbed.write(8)

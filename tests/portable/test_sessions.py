@@ -6,11 +6,11 @@ from raftnow.raft.message import (
     COUNTER_LIMIT,
     FENCED,
     INDETERMINATE,
+    METADATA,
     MISMATCH,
     NO_SESSION,
     OPEN_SESSION,
     SESSION_COMMAND,
-    SHARED,
 )
 from raftnow.raft.sessions import (
     CLIENT_SIZE,
@@ -20,8 +20,8 @@ from raftnow.raft.sessions import (
     Sessions,
     client_name,
     commands_entry,
+    metadata_entry,
     metadata_fence,
-    shared_entry,
 )
 from tests.portable.network import raises
 
@@ -223,7 +223,7 @@ def drive(network, begin, steps):
         elif index % 11 == 0:
             results.append(network.apply(index, SESSION_COMMAND, b"nonsense"))
         elif index % 13 == 0:
-            results.append(network.apply(index, SHARED, shared_entry((index, 2, 3, 4, 5))))
+            results.append(network.apply(index, METADATA, metadata_entry((index, 2, 3, 4, 5))))
         else:
             sequence = 1 + index // 4 + index % 3
             results.append(give(network, index, session, sequence, index % 4, bytes([index & 255])))
@@ -282,10 +282,10 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
         data = commands_entry(1, sequence, sequence - 1, bytes([sequence]), fence=fence)
         return network.apply(index, SESSION_COMMAND, data)
 
-    network.apply(2, SHARED, shared_entry((0, 0, 7, 0, 0)))
+    network.apply(2, METADATA, metadata_entry((0, 0, 7, 0, 0)))
     assert apply(3, 1, 2, 7) == COMMITTED
     assert apply(4, 2, 2, 8) == FENCED
-    network.apply(5, SHARED, shared_entry((0, 0, 8, 0, 0)))
+    network.apply(5, METADATA, metadata_entry((0, 0, 8, 0, 0)))
     assert apply(6, 3, 2, 7) == FENCED
     assert apply(7, 4, 255, 0) == FENCED, "there is no such field"
     assert apply(8, 1, 2, 7) == COMMITTED, "a repeat has the result of the first copy"

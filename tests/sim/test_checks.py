@@ -23,11 +23,11 @@ from raftnow.raft.message import (
     FOLLOWER,
     LEADER,
     LEASE,
+    METADATA,
     NO_LEADER,
     NOBODY,
     NOOP,
     PRE_VOTE,
-    SHARED,
     VOTE,
     VOTE_REQUEST,
 )
@@ -398,7 +398,7 @@ def test_caught_an_app_that_only_a_leader_without_a_majority_wanted(monkeypatch)
     append = RaftState.append
 
     def hasty(state, entry):
-        state.sessions.apply(0, entry[1] if entry[1] == SHARED else NOOP, entry[2])
+        state.sessions.apply(0, entry[1] if entry[1] == METADATA else NOOP, entry[2])
         return append(state, entry)
 
     def play():

@@ -48,9 +48,9 @@ from raftnow.raft.message import (
     FIRST_CLIENT_ID,
     GRANTED,
     HELLO,
+    METADATA,
     PRE_VOTE,
     REJECTED,
-    SHARED,
     SUCCESS,
     TRANSFER,
     VOTE,
@@ -404,8 +404,8 @@ class Checks(SafetyChecks):
         self._sessions.apply(index, entry[1], entry[2])
         self._digests.append(self._state_machine.digest())
         self._tables.append(crc32(self._sessions.snapshot()))
-        self.counts["apps"] += entry[1] == SHARED
-        self._apps.add(self._sessions.shared[metadata.APP])
+        self.counts["apps"] += entry[1] == METADATA
+        self._apps.add(self._sessions.metadata[metadata.APP])
         before = self._configurations[-1]
         is_change = entry[1] == CONFIGURATION
         self._configurations.append(membership.decode(entry[2]) if is_change else before)

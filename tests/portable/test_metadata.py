@@ -1,4 +1,4 @@
-"""The numbers that all nodes share: channel, app and others (raft.sessions)."""
+"""The cluster metadata: channel, app and others (raft.sessions)."""
 
 from raftnow.raft.core import Busy
 from raftnow.raft.kvstore import set_command
@@ -9,51 +9,51 @@ FIRST = (6, 77, 0, 5, 2)
 SECOND = (6, 88, 77, 5, 2)
 
 
-def shared(network):
-    return [network[me].sessions.shared for me in (1, 2, 3)]
+def metadata_of(network):
+    return [network[me].sessions.metadata for me in (1, 2, 3)]
 
 
-def share(network, leader, numbers):
-    network[leader].share(numbers)
+def commit_metadata(network, leader, numbers):
+    network[leader].propose_metadata(numbers)
     network.flush(leader)
     network.replicate(leader)
 
 
 def test_all_nodes_share_what_the_leader_says():
     network = with_leader()
-    share(network, 1, FIRST)
-    assert shared(network) == [FIRST] * 3
+    commit_metadata(network, 1, FIRST)
+    assert metadata_of(network) == [FIRST] * 3
 
 
 def test_what_a_leader_without_a_majority_says_is_not_decided():
     """It leads on until it notices, and its log holds what the next leader deletes."""
     network = with_leader()
-    share(network, 1, FIRST)
+    commit_metadata(network, 1, FIRST)
     network.isolate(1)
-    share(network, 1, SECOND)
+    commit_metadata(network, 1, SECOND)
     assert network[1].log.last_index > network[1].commit_index
-    assert shared(network) == [FIRST] * 3
+    assert metadata_of(network) == [FIRST] * 3
     network.elect(2)
     network.cut = set()
     network.run_heartbeats(2)
-    assert shared(network) == [FIRST] * 3
+    assert metadata_of(network) == [FIRST] * 3
 
 
 def test_nobody_changes_numbers_that_are_about_to_change():
     network = with_leader()
-    network[1].share(FIRST)
-    raises(Busy, network[1].share, SECOND)
+    network[1].propose_metadata(FIRST)
+    raises(Busy, network[1].propose_metadata, SECOND)
     network.flush(1)
     network.replicate(1)
-    share(network, 1, SECOND)
-    assert shared(network) == [SECOND] * 3
+    commit_metadata(network, 1, SECOND)
+    assert metadata_of(network) == [SECOND] * 3
 
 
 def test_a_node_that_catches_up_does_not_take_old_numbers_for_those_of_now():
     network = with_leader()
-    share(network, 1, FIRST)
+    commit_metadata(network, 1, FIRST)
     network.isolate(3)
-    share(network, 1, SECOND)
+    commit_metadata(network, 1, SECOND)
     network.crash(1)
     network.elect(2)
     assert network[3].is_current(), "as far as it knows"
@@ -61,17 +61,17 @@ def test_a_node_that_catches_up_does_not_take_old_numbers_for_those_of_now():
     assert not network[3].is_current()
     network.cut = set()
     network.run_heartbeats(2)
-    assert shared(network) == [SECOND] * 3 and network[3].is_current()
+    assert metadata_of(network) == [SECOND] * 3 and network[3].is_current()
 
 
 def test_a_node_that_starts_anew_does_not_go_back_to_what_its_snapshot_says():
     """The log behind it says more, which is not known to be committed yet."""
     network = with_leader(settings=Settings(snapshot_entries=4, keep_entries=0))
-    share(network, 1, FIRST)
+    commit_metadata(network, 1, FIRST)
     while not network[3].snapshot.index:
         network.write(1, set_command(0, 1))
-    share(network, 1, SECOND)
+    commit_metadata(network, 1, SECOND)
     network.crash(3)
-    assert network[3].sessions.shared == FIRST and not network[3].is_current()
+    assert network[3].sessions.metadata == FIRST and not network[3].is_current()
     network.run_heartbeats(1)
-    assert shared(network) == [SECOND] * 3 and network[3].is_current()
+    assert metadata_of(network) == [SECOND] * 3 and network[3].is_current()
