@@ -158,7 +158,7 @@ class Download:
         self._files.remove(_NEW)
         if self._uses_reserve:
             for _ in self._files.keep_reserve():
-                pass  # all blocks at once, before the running app can take the room
+                pass  # all blocks at once, before the running app can take the space
 
 
 class AppFile:

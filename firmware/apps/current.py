@@ -84,7 +84,7 @@ class AppManager:
                     self._numbers.set(nvs.PATCH, patch)
                     self._patch = patch
         if self._is_on_trial:
-            self._judge_patch(now_ms)
+            self._check_patch(now_ms)
         due_ms = now_ms + _RARELY_MS
         if self._restart_ms and self._patch == self._restart_with:
             if now_ms >= self._restart_ms:
@@ -229,7 +229,7 @@ class AppManager:
             # first, the client gets its answer
             self._restart_ms = self._replica.now_ms() + _ANSWER_MS
 
-    def _judge_patch(self, now_ms):
+    def _check_patch(self, now_ms):
         """The patch is used for the first time. If this node finds no leader with it, it restarts
         without: nobody could correct the patch by radio."""
         if self._replica.raft.leader != codes.NOBODY:

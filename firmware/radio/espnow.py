@@ -193,7 +193,7 @@ class EspNowRadio:
 
     def send(self, frame):
         """Broadcast `frame` (memoryview, at most 250 bytes). Returns True if the radio took it.
-        Does not wait for room in the queue: Raft repeats what was lost."""
+        Does not wait for space in the queue: Raft repeats what was lost."""
         if self.is_silent or not self._has_space():
             self.busy += 1
             return False

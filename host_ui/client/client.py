@@ -1,7 +1,7 @@
 """A client of the cluster: it hears the nodes, reads from them and sends commands.
 
 Sans-IO, as the core: no socket and no clock. `datagram` and `tick` take the datagrams of the
-collector, and the time in ms. `outgoing` returns the datagrams to send, `heard` the frames that
+collector, and the time in ms. `outgoing` returns the datagrams to send, `received` the frames that
 were heard, and `finished` the commands that have a result. `host_ui/client/link.py` has the
 socket.
 
@@ -120,7 +120,7 @@ class Client:
         self._handshake = Handshake(self.codec, self._send, self._introduced)
         self._buf = bytearray(FRAME_MAX)
         self._outgoing = []
-        self._heard = []
+        self._received = []
 
     def use_secret(self, secret: bytes) -> None:
         """Use another cluster secret (bytes)."""
@@ -154,7 +154,7 @@ class Client:
 
     def received(self) -> list[ReceivedFrame]:
         """Take the frames heard since the last call, the oldest first."""
-        taken, self._heard = self._heard, []
+        taken, self._received = self._received, []
         return taken
 
     def finished(self) -> list[Command]:
@@ -271,10 +271,10 @@ class Client:
                 return leader
             if now_ms - command.started_ms < LEADER_SPEAKS_MS:
                 return None
-        heard = {
+        received = {
             node: seen.last_seen_ms for node, seen in self.nodes.items() if node != command.node
         }
-        return max(heard, key=lambda node: heard[node], default=command.node)
+        return max(received, key=lambda node: received[node], default=command.node)
 
     def _draw_id(self, taken):
         free = [i for i in range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1) if i not in taken]
@@ -296,7 +296,7 @@ class Client:
         frame = bytes(self._buf[:length])
         self._outgoing.append(self.subscription.send(frame))
         clear = in_clear(self.codec.secrets, frame)
-        self._heard.append(ReceivedFrame(now_ms, clear, message, ours=True))
+        self._received.append(ReceivedFrame(now_ms, clear, message, ours=True))
         return length
 
     def _introduced(self, node, epoch, now_ms):
@@ -308,9 +308,9 @@ class Client:
         self.frames += 1
         if not any(mac):
             rssi = mac = None  # a frame of another client, which the collector itself has sent
-        heard = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
-        message, reason = heard.message, heard.reason
-        self._heard.append(heard)
+        received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
+        message, reason = received.message, received.reason
+        self._received.append(received)
         if message is None:
             if reason == "version" and frame[2] | frame[3] << 8 == self.codec.cluster:
                 self.other_versions[frame[4]] = frame[0] >> 4
@@ -325,9 +325,9 @@ class Client:
         sender = message.sender, message.epoch, message.term
         if message.type == APPEND:
             self._leads = sender
-        heard.reason = self._handshake.drop_reason(message, now_ms)
-        if heard.reason is not None:
-            heard.message = None
+        received.reason = self._handshake.drop_reason(message, now_ms)
+        if received.reason is not None:
+            received.message = None
             return
         if message.src >= FIRST_CLIENT_ID:
             return
@@ -347,7 +347,7 @@ class Client:
             self._led_ms = now_ms
         elif message.dst == self.id:
             if message.type == STATUS:
-                heard.store = self._reads.answered(message, len(heard.frame), now_ms)
+                received.store = self._reads.answered(message, len(received.frame), now_ms)
             elif message.type == RESULT:
                 to = (message.dst_incarnation, message.dst_epoch)
                 is_ours = to == (self.codec.incarnation, self.codec.epoch)

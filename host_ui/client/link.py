@@ -25,7 +25,7 @@ from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.reads import REACHABLE_MS
-from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
+from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED
 from raftnow.host_ui.client.simulated import SimulationClock
 from raftnow.host_ui.client.store_text import CHANGES
 from raftnow.raft.message import LINEARIZABLE, REMOVED
@@ -72,16 +72,16 @@ def clock_ms():
     return time.clock_gettime_ns(_CLOCK) // 1_000_000
 
 
-def _date_back(heard, since_ms):
+def _date_back(received, since_ms):
     """Frames may have waited for us, since `since_ms` at the longest. Give them the time at which
     the collector heard them: else a busy host would believe that the nodes were silent."""
-    newest = next((one for one in reversed(heard) if one.ticks_ms is not None), None)
-    for one in heard:
+    newest = next((one for one in reversed(received) if one.ticks_ms is not None), None)
+    for one in received:
         if newest is not None and one.ticks_ms is not None:
             ago_ms = newest.ticks_ms - one.ticks_ms & TICKS_MAX
             # A larger difference means that the collector has restarted.
             one.at_ms = max(since_ms, newest.at_ms - ago_ms)
-    heard.sort(key=lambda one: one.at_ms)  # our own frames are of now
+    received.sort(key=lambda one: one.at_ms)  # our own frames are of now
 
 
 class Link:
@@ -105,7 +105,7 @@ class Link:
         self._file_read_ms = 0
         self._clock = SimulationClock(clock_ms)
         # The last call of `poll`; the first one without a gap; when the collector first answered.
-        self._polled_ms = self._listens_ms = self._served_ms = self.now_ms()
+        self._polled_ms = self._listens_ms = self._subscribed_ms = self.now_ms()
         self._address = None  # of the collector that was found
         self._finds = not host
         self._find_at_ms = 0
@@ -180,14 +180,14 @@ class Link:
         self.client.tick(self.now_ms())
         self.flush()
         if self.client.subscription.last_seen_ms is None:
-            self._served_ms = began_ms
-        heard = self.client.received()
-        _date_back(heard, self._polled_ms)
+            self._subscribed_ms = began_ms
+        received = self.client.received()
+        _date_back(received, self._polled_ms)
         self._polled_ms = self.now_ms()
         if self._on_frame is not None:
-            for one in heard:
+            for one in received:
                 self._on_frame(one)
-        return heard
+        return received
 
     def _reload_secret(self, file):
         """The collector rejects us: read the secret from the cluster file again."""
@@ -321,7 +321,7 @@ class Link:
 
     def _is_quiet(self):
         """True if no node was heard, and there was time enough."""
-        return not self.client.nodes and self.now_ms() - self._served_ms >= NODES_SPEAK_MS
+        return not self.client.nodes and self.now_ms() - self._subscribed_ms >= NODES_SPEAK_MS
 
     def wait_node(self, timeout_s):
         """Wait until a node is heard. Raises LinkError, with what to do, if none is in
@@ -399,11 +399,11 @@ class Link:
             return
         self._check_member(target)
         command = self.client.admin_request(leader, ADMIN_TRANSFER, target, self.now_ms())
-        self.run(lambda: command.state == REFUSED or self.leader() == target, timeout_s)
+        self.run(lambda: command.state == STATE_REJECTED or self.leader() == target, timeout_s)
         self.client.finished()
         if self.leader() != target:
             why = "node %d did not take over within %g s" % (target, timeout_s)
-            raise LinkError(command.text if command.state == REFUSED else why)
+            raise LinkError(command.text if command.state == STATE_REJECTED else why)
 
     def admin_request(self, operation, target, timeout_s):
         """Send `operation` (of firmware.admin) to the leader, and wait until it has begun.

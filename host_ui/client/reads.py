@@ -22,7 +22,7 @@ from raftnow.firmware.health import counts
 from raftnow.firmware.radio import neighbours
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.host_ui.client.apps import AppStatus
-from raftnow.host_ui.client.requests import DONE, REFUSED, Reading, check_node
+from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Reading, check_node
 from raftnow.host_ui.client.store_text import contents, store_of
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
@@ -136,7 +136,7 @@ class ClientReads:
         for reading in list(self._pending.values()):
             if now_ms - reading.started_ms >= timeout_ms:
                 reading.reason = "no answer from node %d, nothing was read" % reading.node
-                self._end(reading, REFUSED, now_ms)
+                self._end(reading, STATE_REJECTED, now_ms)
             elif now_ms >= reading.due_ms and not reading.is_poll:
                 self._ask(reading, now_ms)
 
@@ -176,7 +176,7 @@ class ClientReads:
         if reading is None or reading.node != message.src:
             return False
         reading.reason = RESULT_TEXTS.get(message.code, "code %d" % message.code)
-        self._end(reading, REFUSED, now_ms)
+        self._end(reading, STATE_REJECTED, now_ms)
         return True
 
     def answered(self, message: Message, length: int, now_ms: int) -> bytes | None:

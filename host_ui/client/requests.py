@@ -10,10 +10,10 @@ from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
 SENT = "sent"
 IN_LOG = "accepted"
 DONE = "committed"
-REFUSED = "rejected"
+STATE_REJECTED = "rejected"
 STATE_INDETERMINATE = "indeterminate"
 T = TypeVar("T")
-_FINAL = (DONE, REFUSED, STATE_INDETERMINATE)
+_FINAL = (DONE, STATE_REJECTED, STATE_INDETERMINATE)
 
 
 def check_node(node: int) -> None:
@@ -70,7 +70,7 @@ class Command:
     def may_pass(self) -> bool:
         """True if it may succeed later: no node answered, or there was no leader, or it was
         busy."""
-        return self.state == REFUSED and self.code in (0, NO_LEADER, NOT_NOW)
+        return self.state == STATE_REJECTED and self.code in (0, NO_LEADER, NOT_NOW)
 
     @property
     def text(self) -> str:

@@ -109,7 +109,7 @@ class SimulationClock:
     def __init__(self, ours: Callable[[], int]):
         self._ours = ours
         self._state: SimulationState | None = None
-        self._heard_ms = 0  # when the state came, by `ours`
+        self._received_ms = 0  # when the state came, by `ours`
         self._ahead_ms = 0  # of this clock, compared to the nodes' time
         self._last_ms = 0
 
@@ -119,18 +119,18 @@ class SimulationClock:
             return
         # After a restart of the nodes, or a gap in which this clock ran on without them (the
         # host slept), continue from here. Waiting for them would take as long as the gap.
-        has_run_on = self._ours() - self._heard_ms > HOLDS_MS
+        has_run_on = self._ours() - self._received_ms > HOLDS_MS
         if self._state is None or state.ms < self._state.ms or has_run_on:
             self._ahead_ms = self.now_ms() - state.ms
         self._state = state
-        self._heard_ms = self._ours()
+        self._received_ms = self._ours()
 
     def now_ms(self) -> int:
         """The time in ms; it never goes back."""
         ours_ms = self._ours()
         if self._state is None:
             return ours_ms
-        since_ms = ours_ms - self._heard_ms
+        since_ms = ours_ms - self._received_ms
         there_ms = self._state.ms + min(since_ms, EVERY_MS) * self._state.speed
         there_ms += max(0, since_ms - HOLDS_MS)
         self._last_ms = max(self._last_ms, self._ahead_ms + int(there_ms))

@@ -48,18 +48,18 @@ def member_name(member: int) -> str:
     return "nobody" if member == NOBODY else str(member)
 
 
-def fields(heard: ReceivedFrame) -> dict[str, object]:
+def fields(received: ReceivedFrame) -> dict[str, object]:
     """{one of NAMES: value} of a frame, and of how it was heard."""
     found: dict[str, object] = {
-        "way": "sent" if heard.ours else "heard",
-        "dropped": heard.reason or "no",
-        "bytes": len(heard.frame),
-        "rssi_dbm": heard.rssi,
-        "mac": heard.mac and heard.mac.hex(":"),
+        "way": "sent" if received.ours else "received",
+        "dropped": received.reason or "no",
+        "bytes": len(received.frame),
+        "rssi_dbm": received.rssi,
+        "mac": received.mac and received.mac.hex(":"),
     }
-    message = heard.message
+    message = received.message
     if message is None:
-        return found | {"data": heard.frame.hex()}
+        return found | {"data": received.frame.hex()}
     for name in (*_HEADER, *(field[0] for field in FIELDS[message.type])):
         found[name] = getattr(message, name)
     found |= {"type": TYPE_NAMES[message.type], "node": [message.src, message.dst]}
@@ -73,11 +73,11 @@ def fields(heard: ReceivedFrame) -> dict[str, object]:
     return found
 
 
-def line(heard: ReceivedFrame) -> str:
+def line(received: ReceivedFrame) -> str:
     """A frame in one line: sender, receiver, type, and the most important fields."""
-    if heard.message is None:
-        return "dropped: %s (%d bytes)" % (heard.reason, len(heard.frame))
-    return described(heard.message).replace("->", "→", 1)
+    if received.message is None:
+        return "dropped: %s (%d bytes)" % (received.reason, len(received.frame))
+    return described(received.message).replace("->", "→", 1)
 
 
 def described(message: Message) -> str:
@@ -133,11 +133,11 @@ def _details(message):
     return ""
 
 
-def explained(heard: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
+def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
     """(name, value in words, what it means) of each field."""
-    message = heard.message
+    message = received.message
     if message is None:
-        yield "dropped", heard.reason or "", "why this frame is ignored"
+        yield "dropped", received.reason or "", "why this frame is ignored"
         return
     for name, _, meaning in (HEADER_FIELDS[1], *HEADER_FIELDS[3:], *FIELDS[message.type]):
         yield name, _said(message, name), meaning

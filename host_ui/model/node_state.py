@@ -66,8 +66,8 @@ class NodeState:
         return stated is not None and stated > self.values_index
 
 
-def counted(heard: int, known: int) -> str:
+def counted(received: int, known: int) -> str:
     """`4 of 5 nodes` if one is silent, else `5 nodes`. There may be more nodes that were already
     off when we began to listen."""
-    number = str(known) if heard == known else "%d of %d" % (heard, known)
+    number = str(known) if received == known else "%d of %d" % (received, known)
     return number + (" node" if known == 1 else " nodes")

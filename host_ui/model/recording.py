@@ -53,8 +53,15 @@ class Note:
 
 Item = ReceivedFrame | Note
 # The fields that a recording contains of a ReceivedFrame and of a Note.
-_HEARD = {"at_ms": int, "frame": bytes, "reason": str, "rssi": int, "mac": bytes, "ours": bool}
-_HEARD["store"] = bytes
+_FRAME_FIELDS = {
+    "at_ms": int,
+    "frame": bytes,
+    "reason": str,
+    "rssi": int,
+    "mac": bytes,
+    "ours": bool,
+}
+_FRAME_FIELDS["store"] = bytes
 _NOTE = {"at_ms": int, "node": int, "text": str}
 
 
@@ -66,7 +73,7 @@ def header(cluster: int, wall_ms: int) -> bytes:
 def pack(item: Item) -> bytes:
     """The line of a `ReceivedFrame` or a `Note`."""
     values = {}
-    for name in _NOTE if isinstance(item, Note) else _HEARD:
+    for name in _NOTE if isinstance(item, Note) else _FRAME_FIELDS:
         value = getattr(item, name)
         if value is not None and value is not False:
             values[name] = value
@@ -87,7 +94,7 @@ class Unpacker:
         """The reverse of `pack`. Raises ValueError for a damaged line."""
         try:
             values = json.loads(line)
-            types = _NOTE if "text" in values else _HEARD
+            types = _NOTE if "text" in values else _FRAME_FIELDS
             for name, value in values.items():
                 if types[name] is bytes:
                     values[name] = bytes.fromhex(value)

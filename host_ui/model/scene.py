@@ -42,14 +42,14 @@ def sign_of(mark: Mark) -> str:
 
 # The parts that a user can drag: smallest and largest value.
 RANGES = {"slider": (0.0, 1.0), "thermometer": (-10.0, 50.0)}
-_HEARD_HZ = range(20, 5000)  # of a buzzer; the PWM of a lamp is faster
+_AUDIBLE_HZ = range(20, 5000)  # of a buzzer; the PWM of a lamp is faster
 
 
 def label_of(part: dict[str, Any]) -> str:
     """The text beside a part (see SceneNode)."""
     if part["kind"] == "thermometer":
         return f"{part['value']:.1f}°"
-    if part.get("hz") in _HEARD_HZ and part["level"]:
+    if part.get("hz") in _AUDIBLE_HZ and part["level"]:
         return f"{part['hz']} Hz"
     return ""
 
@@ -98,14 +98,14 @@ class SceneBuilder:
         """The Scene of `model` at `now_ms`. `parts`: {node: what is at its pins; None: it has no
         power}, if the nodes are simulated."""
         self._now_ms = now_ms
-        self._look_for_faults(model, parts or {})
+        self._detect_faults(model, parts or {})
         nodes = {node: self._seen(model, node, (parts or {}).get(node)) for node in model.nodes}
         waits = None
         if model.beat_ms is not None:
             waits = min(max(0.0, (now_ms - model.beat_ms) / ELECTION.election_max_ms), 1.0)
         return Scene(nodes, self.groups, model.leader(), waits)
 
-    def _look_for_faults(self, model, parts):
+    def _detect_faults(self, model, parts):
         """Find the nodes that are split off or have no power. Faults that this host has caused are
         known at once. Others show when nodes follow different leaders."""
         now_ms = self._now_ms

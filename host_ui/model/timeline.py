@@ -157,8 +157,8 @@ class Live(History):
 
     def take(self, frames: Iterable[ReceivedFrame]) -> None:
         """Take frames."""
-        for heard in frames:
-            self._take(heard)
+        for received in frames:
+            self._take(received)
 
     def note(self, at_ms: int, node: int | None, text: str) -> None:
         """Add a note of this host."""

@@ -86,14 +86,14 @@ class TraceChecker:
     broken: dict[str, str] = field(default_factory=dict)  # invariant: the text of its last alarm
     alarm_count: int = 0  # also of alarms that are forgotten
 
-    def take(self, heard: ReceivedFrame) -> Sequence[Alarm]:
+    def take(self, received: ReceivedFrame) -> Sequence[Alarm]:
         """Take one frame; return the alarms that it raises, each contradiction once."""
-        message = heard.message
+        message = received.message
         if message is None or message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
             return ()
         origin = message.sender, message.epoch, message.seq
-        source = Source(heard.at_ms, *origin, message.type, message.count)
-        self.now_ms = heard.at_ms
+        source = Source(received.at_ms, *origin, message.type, message.count)
+        self.now_ms = received.at_ms
         before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:

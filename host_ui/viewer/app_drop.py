@@ -22,7 +22,7 @@ class AppDrop:
         self._push = None
         self._name = ""
         self._number = 0
-        self._look_ms = None  # when to ask the nodes what they run
+        self._poll_ms = None  # when to ask the nodes what they run
 
     def take(self, path: str, model: Model) -> None:
         """Send the app to the nodes that are heard. Raises ValueError if it cannot run."""
@@ -35,8 +35,8 @@ class AppDrop:
 
     def tick(self, now_ms: int) -> None:
         """Do what is due."""
-        if self._look_ms is not None and now_ms >= self._look_ms:
-            self._look_ms = None
+        if self._poll_ms is not None and now_ms >= self._poll_ms:
+            self._poll_ms = None
             for node in self._link.client.nodes:
                 # the model hears the answer
                 self._link.client.read(node, now_ms, STALE, APP_STATUS)
@@ -48,4 +48,4 @@ class AppDrop:
             self._show_text(f"nothing has changed: {push.problem}")
         else:
             self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
-            self._look_ms = now_ms + RUNS_MS
+            self._poll_ms = now_ms + RUNS_MS

@@ -36,7 +36,7 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
 
-LOOK_S = 0.005  # how long one refresh may search for frames
+SEARCH_S = 0.005  # how long one refresh may search for frames
 AT_ONCE_S = 0.2  # the same for a click: meanwhile, the window stands still
 NEWS_MS = 1500  # how long an important event stays in the status bar
 NO_PARENT = QModelIndex()
@@ -191,14 +191,14 @@ class Frames(QSplitter):
         self.fields = QTextEdit()
         self.fields.setReadOnly(True)
         self.fields.setAccessibleName("fields of the frame")
-        self.heard = None  # the frame whose fields are shown
+        self.received = None  # the frame whose fields are shown
         self.addWidget(self.list)
         self.addWidget(self.fields)
         self.setSizes([500, 400])
 
     def refresh(self, number: int) -> None:
         """Show the frames up to item `number`. A long search goes on in the next call."""
-        self._find(number, LOOK_S)
+        self._find(number, SEARCH_S)
 
     def _find(self, number: int, seconds: float) -> None:
         if self._searched is not self.list.filter:
@@ -222,10 +222,10 @@ class Frames(QSplitter):
             self._show_fields(self.list.model.rows[index.row()])
 
     def _show_fields(self, record) -> None:
-        self.heard = record[1]
+        self.received = record[1]
         rows = "".join(
             f"<tr><td align='right'>{name}</td><td><b>{escape(value)}</b></td>"
             f"<td>{escape(meaning)}</td></tr>"
-            for name, value, meaning in frames.explained(self.heard)
+            for name, value, meaning in frames.explained(self.received)
         )
         self.fields.setHtml(f"<table cellpadding='3'>{rows}</table>")

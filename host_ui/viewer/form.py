@@ -23,8 +23,12 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
 
-SIGNS = {requests.DONE: "✓", requests.REFUSED: "✕", requests.STATE_INDETERMINATE: "?"}
-COLOURS = {requests.DONE: "good", requests.REFUSED: "bad", requests.STATE_INDETERMINATE: "warn"}
+SIGNS = {requests.DONE: "✓", requests.STATE_REJECTED: "✕", requests.STATE_INDETERMINATE: "?"}
+COLOURS = {
+    requests.DONE: "good",
+    requests.STATE_REJECTED: "bad",
+    requests.STATE_INDETERMINATE: "warn",
+}
 SET, ADD, CAS, DELETE = "set", "add", "set if", "delete"
 # {kind of change: explanation}
 WHAT = {
@@ -170,7 +174,7 @@ class Form(QWidget):
         if command is None:
             return
         text = f"{SIGNS.get(command.state, '→')}  {command.words}: {command.text}"
-        if command.state != requests.REFUSED:
+        if command.state != requests.STATE_REJECTED:
             reached = steps(command, self._model)
             text += "\n" + "   ".join(f"{'●' if done else '○'} {step}" for step, done in reached)
         self._show_text(text, COLOURS.get(command.state, "text"))

@@ -64,5 +64,5 @@ class InvariantBanner(Banner):
         for name, invariant in PROPERTIES.items():
             sign, text = "✘" if name in checker.broken else "✔", checker.broken.get(name, invariant)
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
-        heard = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
-        return f"<table cellpadding='2'>{rows}</table><p>{heard}</p>"
+        received = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
+        return f"<table cellpadding='2'>{rows}</table><p>{received}</p>"

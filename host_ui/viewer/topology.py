@@ -116,7 +116,7 @@ class TopologyView(QWidget):
         """The position of each node."""
         groups = self.groups or [self._model.node_ids()]
         size, wide = self.size_px, self.width() / len(groups)
-        # Room for the crown or the role, and for the title of a group.
+        # Space for the crown or the role, and for the title of a group.
         above = max(2.2 * size, size + 40) + (44 if self.groups else 0)
         if any(seen.parts for seen in self.scene.nodes.values()):
             above += PARTS_HEIGHT

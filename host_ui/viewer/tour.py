@@ -196,10 +196,10 @@ class Tour:
         model = self.model
 
         def are_equal():
-            heard = [node for node in model.nodes.values() if not node.silent]
+            received = [node for node in model.nodes.values() if not node.silent]
             return self._is_led() and all(
                 node.term == model.term and (node.node_id == model.leader() or self._has_all(node))
-                for node in heard
+                for node in received
             )
 
         yield self._offered(

@@ -422,14 +422,14 @@ class Window(QMainWindow):
 
     def _state(self, model: Model) -> str:
         """Who leads, and how many nodes are heard."""
-        heard = sum(not self.topology.is_gone(node) for node in model.nodes.values())
+        reachable = sum(not self.topology.is_gone(node) for node in model.nodes.values())
         leader = model.leader()
         who = "no leader" if leader is None else f"♛ node {leader} leads term {model.term}"
         state = self.link and self.link.client.subscription.state
         speed = "" if not state or state.speed == 1 else "  ·  slow motion"
         if state and not state.speed:
             speed = "  ·  time is stopped"
-        return f"{who}  ·  {counted(heard, len(model.nodes))} heard{speed}"
+        return f"{who}  ·  {counted(reachable, len(model.nodes))} heard{speed}"
 
     def _line(self, event: Event) -> str:
         at = clock_time(event.at_ms + self.history.wall_ms)[:-4]

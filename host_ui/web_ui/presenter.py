@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.host_ui.client.requests import DONE, REFUSED, Command
+from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
 from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.host_ui.client.store_text import read_key, read_values
 from raftnow.host_ui.model.lessons import Lesson
@@ -139,7 +139,7 @@ class Presenter:
         """What has become of what was asked here."""
         for command in [command for command in self._commands if command.finished]:
             self._commands.remove(command)
-            kind = {DONE: "good", REFUSED: "bad"}.get(command.state, "warn")
+            kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
             self._notices.append((kind, "%s: %s" % (command.words, command.text)))
         notices, self._notices = self._notices, []
         return notices

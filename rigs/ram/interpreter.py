@@ -42,7 +42,7 @@ _CODE = 0x40000000  # Code is only after this address. Before it, writing to mem
 
 _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
 
-_LOOK_US = 10  # this time passes when a program reads the clock
+_CLOCK_READ_US = 10  # this time passes when a program reads the clock
 _TICK_US = 10_000  # of FreeRTOS
 
 _RET = b"\x82\x80"
@@ -157,7 +157,7 @@ class OfficialInterpreter:
         self._replace(SPEED, ">I", lambda: 160)
         self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
         self._replace(functions.PRINT, "II>I", self._print)
-        self._replace(functions.CLOCK, ">Q", lambda: self._pass(_LOOK_US))
+        self._replace(functions.CLOCK, ">Q", lambda: self._pass(_CLOCK_READ_US))
         self._replace(functions.SLEEP, "I>I", lambda time_ms: self._pass(1000 * time_ms))
         self._replace(functions.WAIT, "8xI>I", lambda ticks: self._pass(_TICK_US * ticks))
         self._replace(functions.HASH_START, "I>I", self._start_hash)

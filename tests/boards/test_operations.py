@@ -132,7 +132,7 @@ def told(leader=1, members=ROLES, counts=COUNTS, **nodes):
 def test_a_healthy_cluster_has_no_problems():
     found = told()
     assert found["state"] == status.HEALTHY and found["problems"] == []
-    assert (found["voters"], found["voters_heard"], found["may_fail"]) == (3, 3, 1)
+    assert (found["voters"], found["voters_reachable"], found["may_fail"]) == (3, 3, 1)
     assert [node["id"] for node in found["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
     assert "node 1 leads, term 7, 3 of 3 voters heard, 1 more may fail" in "\n".join(
         status.lines(found)
@@ -220,7 +220,7 @@ def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
     with DemoCluster(nodes=3) as cluster:
         sent = []
         cluster.network.on_sent = sent.append
-        assert status.collect(cluster.cluster)["voters_heard"] == 3
+        assert status.collect(cluster.cluster)["voters_reachable"] == 3
         with cluster.link() as link:
             link.run(lambda: False, 2)
         recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
@@ -320,7 +320,7 @@ def test_backup_destroy_restore(tmp_path):
                 lives.append(values)
             looked = raftnow(demo, "status", "--json")
             assert looked.exit_code == 0, looked.stdout
-            assert json.loads(looked.stdout)["voters_heard"] == 3
+            assert json.loads(looked.stdout)["voters_reachable"] == 3
             if life == 0:
                 port = str(demo.boards.directory / "node2" / "port")
                 done = raftnow(demo, "update", "--port", port)

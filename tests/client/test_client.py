@@ -194,7 +194,7 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected():
     late = one.admin_request(3, ADMIN_TRANSFER, 4, 10)
     one.tick(5010)
     assert (
-        command.state == admin_request.state == requests.REFUSED
+        command.state == admin_request.state == requests.STATE_REJECTED
         and "nothing was changed" in command.text
     )
     assert late.state == requests.STATE_INDETERMINATE
@@ -300,7 +300,7 @@ def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate():
     assert command.state == requests.STATE_INDETERMINATE
     first = one.set(3, 0, 2, 40)
     one.datagram(result(node, one, first, BUSY), 50)
-    assert first.state == requests.REFUSED
+    assert first.state == requests.STATE_REJECTED
 
 
 def test_a_session_remembers_a_command_that_may_be_repeated():
@@ -345,8 +345,8 @@ def test_no_more_commands_at_once_than_a_session_remembers():
 @pytest.mark.parametrize(
     "code, state",
     [
-        (BAD_COMMAND, requests.REFUSED),
-        (99, requests.REFUSED),
+        (BAD_COMMAND, requests.STATE_REJECTED),
+        (99, requests.STATE_REJECTED),
         (INDETERMINATE, requests.STATE_INDETERMINATE),
     ],
 )

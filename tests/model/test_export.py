@@ -30,7 +30,7 @@ def recorded(path, items):
     return Recording(recording(path, items))
 
 
-def heard(frame, at_ms=1000, **fields):
+def received(frame, at_ms=1000, **fields):
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0, 0)
     return ReceivedFrame.by(
         codec, at_ms, frame, **{"ticks_ms": 77, "rssi": -61, "mac": MAC, **fields}
@@ -63,7 +63,7 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
             assert row["note"] == item.text and row["type"] == ""
             continue
         assert row["dropped"] == (item.reason or "no") and row["way"] == (
-            "sent" if item.ours else "heard"
+            "sent" if item.ours else "received"
         )
         if item.message is None:
             assert row["data"] == item.frame.hex()
@@ -75,7 +75,7 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
 
 def test_entries_and_times_in_a_row(tmp_path):
     frame = encoded(APPEND, term=4, entries=[(3, NOOP, b""), (4, COMMAND, b"\xab\xcd")])
-    [row] = rows(export.frames_csv(recorded(tmp_path / "a.raftlog", [heard(frame, 1500)])))
+    [row] = rows(export.frames_csv(recorded(tmp_path / "a.raftlog", [received(frame, 1500)])))
     assert row["entries"] == "3:0: 4:1:abcd" and row["mac"] == "02:00:00:00:00:07"
     assert (row["utc"], row["rssi_dbm"]) == ("2023-11-14T22:13:21.500Z", "-61")
 

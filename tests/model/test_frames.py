@@ -68,16 +68,16 @@ def test_going_back_gives_each_item_once_and_in_order(history):
 
 def test_every_frame_has_a_line_and_all_its_fields(history):
     types = set()
-    for _, heard in history.before(history.count):
-        if isinstance(heard, Note):
+    for _, received in history.before(history.count):
+        if isinstance(received, Note):
             continue
-        assert frames.line(heard) and set(frames.fields(heard)) <= set(frames.NAMES)
-        names = [name for name, value, meaning in frames.explained(heard) if meaning]
-        if heard.message is None:
+        assert frames.line(received) and set(frames.fields(received)) <= set(frames.NAMES)
+        names = [name for name, value, meaning in frames.explained(received) if meaning]
+        if received.message is None:
             assert names == ["dropped"]
             continue
-        types.add(heard.message.type)
-        assert {field[0] for field in FIELDS[heard.message.type]} < set(names)
+        types.add(received.message.type)
+        assert {field[0] for field in FIELDS[received.message.type]} < set(names)
     assert types >= {ACK, APPEND, VOTE} and types <= set(TYPE_NAMES)
 
 

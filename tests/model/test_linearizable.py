@@ -222,7 +222,7 @@ def can_be(history):
 
 
 @st.composite
-def heard(draw):
+def received(draw):
     """(a history of a real state machine, the same with one answer or time changed)."""
     history, store = OperationHistory(), KeyValueStore()
     key = draw(st.sampled_from((0, "a")))
@@ -272,7 +272,7 @@ def heard(draw):
     return history, replace(history, operations=operations)
 
 
-@given(heard())
+@given(received())
 @settings(max_examples=300, deadline=None)
 def test_the_result_is_the_same_as_by_trying_all_orders(both):
     real, changed = both

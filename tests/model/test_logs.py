@@ -40,8 +40,8 @@ def test_a_log_is_never_wrong_about_its_node(seed):
         node = appended(node, prev, segment)
         if rng.one_in(4):
             continue  # nobody heard it
-        heard = ObservedLog.segment(prev, leader[prev - 1] if prev else 0, segment)
-        known = heard if known is None else known.with_segment(heard)
+        received = ObservedLog.segment(prev, leader[prev - 1] if prev else 0, segment)
+        known = received if known is None else known.with_segment(received)
         for index in range(max(1, prev), prev + len(segment) + 1):
             assert known.term_at(index) == node[index - 1]
         if rng.one_in(3):

@@ -44,7 +44,7 @@ class FrameSequence:
     def __init__(self, frames=()):
         self.now_ms = 1000
         self._codecs = {}
-        self.heard = [self.says(*frame[:3], **frame[3]) for frame in frames]
+        self.received = [self.says(*frame[:3], **frame[3]) for frame in frames]
 
     def says(self, src, kind, term, /, **fields):
         """A frame of node `src`; `lost`: how many before it were not heard."""
@@ -205,16 +205,16 @@ CASES = {
 }
 
 
-def taken(heard):
+def taken(received):
     """(the checker that took the frames of `case`, the alarms of each frame)."""
     checker = TraceChecker()
-    return checker, [list(checker.take(one)) for one in heard]
+    return checker, [list(checker.take(one)) for one in received]
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_a_broken_invariant_is_an_alarm_at_once(case):
     name, breaking, _ = CASES[case]
-    checker, alarms = taken(FrameSequence(breaking).heard)
+    checker, alarms = taken(FrameSequence(breaking).received)
     assert not any(alarms[:-1]) and [alarm.property for alarm in alarms[-1]] == [name]
     alarm = alarms[-1][0]
     assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
@@ -224,7 +224,7 @@ def test_a_broken_invariant_is_an_alarm_at_once(case):
 
 @pytest.mark.parametrize("case", CASES)
 def test_frames_that_nearly_break_an_invariant_are_no_alarm(case):
-    _, alarms = taken(FrameSequence(CASES[case][2]).heard)
+    _, alarms = taken(FrameSequence(CASES[case][2]).received)
     assert not any(alarms)
 
 
@@ -240,13 +240,13 @@ def test_the_simulator_has_the_same_names():
 
 def test_an_alarm_is_raised_once():
     case = [appends(1, 3), appends(2, 3)]
-    _, alarms = taken(FrameSequence(case * 3).heard)
+    _, alarms = taken(FrameSequence(case * 3).received)
     assert sum(map(len, alarms)) == 1
 
 
 def test_recorded_frames_that_are_sent_again_change_nothing():
     case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
-    _, alarms = taken(case.heard * 2)
+    _, alarms = taken(case.received * 2)
     assert not any(alarms)
 
 
@@ -274,7 +274,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
     for frames, code in ((breaking, 1), (near, 0)):
         path = tmp_path / ("%d.raftlog" % code)
         live = Live(CLUSTER, 1000)
-        live.take(FrameSequence(frames).heard)
+        live.take(FrameSequence(frames).received)
         live.record(path).close()
         result = CliRunner().invoke(app, ["check", str(path)])
         assert result.exit_code == code, result.output
@@ -286,6 +286,8 @@ def test_entries_that_contradict_each_other_are_shown_as_text():
     one, other = (set_command("lamp", value) for value in ("on", "off"))
     case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
     checker = TraceChecker()
-    alarms = [alarm for heard in FrameSequence(case).heard for alarm in checker.take(heard)]
+    alarms = [
+        alarm for received in FrameSequence(case).received for alarm in checker.take(received)
+    ]
     alarm = next(alarm for alarm in alarms if alarm.property == trace_checker.MATCHING)
     assert 'set "lamp" to "on" (' in alarm.one.text and 'to "off" (' in alarm.other.text

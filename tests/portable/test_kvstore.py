@@ -204,7 +204,7 @@ def test_a_bad_snapshot_changes_nothing():
     for snapshot_data in bad:
         raises(ValueError, store.restore, snapshot_data)
     small = KeyValueStore(len(good) - 1)
-    assert "room" in str(raises(ValueError, small.restore, good))
+    assert "space" in str(raises(ValueError, small.restore, good))
     assert store.values == {"k": 1} and small.get("a") is None
     small = KeyValueStore(len(good))
     small.restore(good)

@@ -68,7 +68,7 @@ def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
     qtbot.waitUntil(lambda: window.logs.item(4, 2).text() == "1")
     assert "set key 2 to 34\ncommitted" in window.logs.item(4, 2).toolTip()
     window.logs.cellClicked.emit(4, 2)
-    message = window.frames.heard.message
+    message = window.frames.received.message
     assert [entry[0] for entry in message.entries] == [1] and message.prev_index == 2
     fields = window.frames.fields.toPlainText().split("\n")
     assert fields[fields.index("entry 3") + 1] == "set key 2 to 34"
@@ -118,7 +118,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     point = free[0].toPoint()
     mark = topology.mark_at(QPointF(point))
     qtbot.mouseClick(topology, LEFT, pos=point)
-    message = window.frames.heard.message
+    message = window.frames.received.message
     assert (message.src, message.seq, message.type) == (mark.src, mark.seq, mark.type)
 
 

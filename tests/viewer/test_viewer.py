@@ -312,16 +312,16 @@ def test_many_frames_at_once_are_not_lost(open_window, qtbot):
 
         thread = threading.Thread(target=flood, daemon=True)
         thread.start()
-        heard = []
-        cluster.world.on_frame = heard.append
+        received = []
+        cluster.world.on_frame = received.append
         painted = window.topology.painted
         frames = window.link.client.frames
         try:
-            qtbot.waitUntil(lambda: window.topology.painted > painted + 20 and len(heard) > 100)
+            qtbot.waitUntil(lambda: window.topology.painted > painted + 20 and len(received) > 100)
         finally:
             stop.set()
             thread.join()
-        assert window.link.client.frames - frames > 0.8 * len(heard) > 20
+        assert window.link.client.frames - frames > 0.8 * len(received) > 20
 
 
 def test_after_a_delay_the_window_does_not_call_nodes_silent(window, qtbot, cluster):

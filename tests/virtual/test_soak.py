@@ -6,7 +6,13 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.host_ui.client.faults import ADMIN_OPERATIONS
-from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE, Command, Reading
+from raftnow.host_ui.client.requests import (
+    DONE,
+    STATE_INDETERMINATE,
+    STATE_REJECTED,
+    Command,
+    Reading,
+)
 from raftnow.raft.message import COMMITTED, INDETERMINATE, MISMATCH, REJECTED, STALE
 from rigs import __main__ as rigs
 from rigs.virtual.soak import soak
@@ -58,8 +64,8 @@ def test_the_soak_notes_what_clients_heard():
     for command.state, command.code in (
         (DONE, 0),
         (STATE_INDETERMINATE, 0),
-        (REFUSED, MISMATCH),
-        (REFUSED, 0),
+        (STATE_REJECTED, MISMATCH),
+        (STATE_REJECTED, 0),
     ):
         notes.changed("a", 10, ("set", 3, (4,)), command)
     codes = [operation.code for operation in notes.history.operations]

@@ -52,7 +52,7 @@ def listen(sender, hearer):
         for board in (first, second):
             _prepare(board)
         for rate in _RATES:
-            hearing = beside.submit(_ask, second, "hear()")
+            hearing = beside.submit(_ask, second, "receive()")
             time.sleep(_BEFORE_S)
             took_ms = _ask(first, "send('RATE_%s', %d, %d)" % (rate, _FRAMES, _FRAME_BYTES))
             what = "%d frames at %s: ms, received, lost in a full buffer, dBm" % (_FRAMES, rate)

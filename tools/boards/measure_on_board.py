@@ -138,7 +138,7 @@ def send(name, count, size):
     return time.ticks_diff(time.ticks_ms(), began_ms)
 
 
-def hear():
+def receive():
     """Receive the frames of another board's `send`. Returns (frames received, frames lost because
     the receive buffer was full, dBm)."""
     count = dbm = 0

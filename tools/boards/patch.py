@@ -8,7 +8,7 @@ from typing import NamedTuple
 from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, FIRMWARE
 from raftnow.firmware.apps import patches
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.requests import REFUSED
+from raftnow.host_ui.client.requests import STATE_REJECTED
 from raftnow.raft.message import STALE
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
@@ -132,6 +132,6 @@ class _RadioTarget:
         client = self._link.client
         command = client.admin_request(self.node, ADMIN_RESTART, self._number, self._link.now_ms())
         self._link.run(lambda: command.finished, ANSWER_S)
-        if command.state == REFUSED:
+        if command.state == STATE_REJECTED:
             raise BoardError(command.text)
         return self.node

@@ -21,7 +21,7 @@ commands = typer.Typer()
 group.add_typer(commands, name="app")
 ANSWER_S = 10
 FAILS_S = 4  # most mistakes of a new app show within this time
-LOOKS = 3  # so often we wait for FAILS_S: then nodes that crashed are back
+POLLS = 3  # so often we wait for FAILS_S: then nodes that crashed are back
 
 
 @commands.callback(invoke_without_command=True)
@@ -84,7 +84,7 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
     roles = link.members()
     expected = [node for node in holders if roles.get(node) == VOTER]
     link.admin_request(ADMIN_RUN, number, ANSWER_S)
-    for _ in range(LOOKS):
+    for _ in range(POLLS):
         link.run(lambda: False, FAILS_S)
         found = read_running(link, members)
         if _runs_another_app(link, found, number):

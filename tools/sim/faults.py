@@ -32,7 +32,7 @@ _SILENT_US = 400_000  # after this time, a leader knows that a node is silent
 _TEST_US = 500_000  # longer than a lease and an election together
 _DEPOSED_US = 1_000_000  # a leader that nobody hears may go on for this time
 _ELECTION_US = 600_000  # longer than an election takes
-_LOOK_US = 2000
+_POLL_US = 2000
 _LEASE_US = 150_000  # about as long as a lease lasts
 _TESTS = 8
 _AT_ONCE = (1, 1, 1, 2, 3, 20)  # how many changes an app makes without waiting
@@ -258,7 +258,7 @@ class RandomFaults:
         if self.world.leader() != leader:
             self._test_old_leader(leader, self.random.choice((_LEASE_US, _DEPOSED_US)))
         elif self.world.now_us < until_us:
-            self._later(_LOOK_US, self._await_rival, leader, until_us)
+            self._later(_POLL_US, self._await_rival, leader, until_us)
 
     def _split(self):
         count = self.random.choice((2, 2, 3))
@@ -386,7 +386,7 @@ class RandomFaults:
                 self._later(self.random.randrange(_LEASE_US), self._hand_over)
                 return
         if self.world.now_us < until_us:
-            self._later(_LOOK_US // 2, self._await_candidate, until_us)
+            self._later(_POLL_US // 2, self._await_candidate, until_us)
 
     def _silence(self, me):
         """For a while nobody hears node `me`. It hears the others, and goes on writing."""

@@ -75,7 +75,7 @@ class MemoryStorage(JournalStorage):
 
 
 class MemoryFiles:
-    """Instead of `firmware.storage.files.Files`, with room for `free_kb` KB."""
+    """Instead of `firmware.storage.files.Files`, with space for `free_kb` KB."""
 
     def __init__(self, free_kb=1000):
         self._free_kb = free_kb

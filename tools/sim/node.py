@@ -95,7 +95,7 @@ class DurableView:
     def belongs_to(self, member, incarnation):
         self.identity = identity(member, incarnation)
 
-    def promise(self, term, vote):
+    def set_hard_state(self, term, vote):
         self.term, self.vote = term, vote
 
     def append(self, index, term):
@@ -131,14 +131,14 @@ class WatchedJournal(Journal):
         found = super().recover()
         view = self._durable
         view.identity = identity(*found.identity[:2]) if found.identity else 0
-        view.promise(found.term, found.vote)
+        view.set_hard_state(found.term, found.vote)
         view.base = 0 if found.snapshot is None else found.snapshot.index
         view.terms = [entry[0] for entry in found.entries]
         return found
 
     def hard_state(self, term, vote):
         super().hard_state(term, vote)
-        self._noted.append((self._durable.promise, term, vote))
+        self._noted.append((self._durable.set_hard_state, term, vote))
 
     def identity(self, member, incarnation, chip):
         super().identity(member, incarnation, chip)

@@ -7,7 +7,7 @@ import time
 
 from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.client.reads import REACHABLE_MS
-from raftnow.host_ui.client.requests import DONE, REFUSED, STATE_INDETERMINATE
+from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED
 from raftnow.host_ui.model.linearizable import Operation, OperationHistory
 from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
@@ -45,7 +45,7 @@ class Notes:
         arguments), at `called_us`."""
         kind, key, arguments = change
         code = COMMITTED if command.state == DONE else INDETERMINATE
-        if command.state == REFUSED:
+        if command.state == STATE_REJECTED:
             code = max(command.code, REJECTED)
         if code == COMMITTED and kind != "add":
             self.seen[key] = arguments[-1]
