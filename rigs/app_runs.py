@@ -282,7 +282,7 @@ class FuzzedWorld(AppWorld):
             self.note(timer, sign in text)
 
     def _push_app(self, name: str) -> None:
-        self.push(pack(name, {name: (_APP % _STATEMENTS[name]).encode()}).image)
+        self.push(pack(name, {name: (_APP % _STATEMENTS[name]).encode()}).bundle)
 
     def _begin_outage(self, outage: str) -> None:
         self.outage = outage
