@@ -272,7 +272,7 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world.run(1500)
     world.set_input(1, 34, 1)  # the knob of the thermostat
     world.set_input(1, 0, 1)  # the button of the lamp and of the doorbell
-    chip = world.nodes[1].apps.chip
+    chip = world.nodes[1].platform.chip
     # A blinking output is on for long enough: the push takes some milliseconds.
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
     push(world, "idle", IDLE)

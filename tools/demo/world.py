@@ -38,7 +38,7 @@ class LiveNode(SimulatedNode):
         self.hands: dict[int, float] = {}
         self.rtc = BytesIO(bytes(RTC_BYTES))
         self.crashes = Crashes(self.identity.numbers)
-        self.apps = SimulatedPlatform(self)
+        self.platform = SimulatedPlatform(self)
 
     def new_router(self):
         if self.config.gateway is None:
@@ -53,10 +53,10 @@ class LiveNode(SimulatedNode):
             driver.gateway.poll(driver.replica.now_ms())
         if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
             self.crashes.forget()
-        self.apps.step(self.world.own_app)
+        self.platform.step(self.world.own_app)
 
     def power_off(self):
-        self.apps.power_off()
+        self.platform.power_off()
         super().power_off()
 
     def random_below(self, n):
@@ -224,7 +224,7 @@ class LiveWorld(AppWorld):
     def parts(self) -> dict[int, list[dict] | None]:
         """{id: the lamps, buttons and the like at the node's pins}; None if it has no power."""
         return {
-            me: node.apps.parts() if node.alive or me in self._rebooting else None
+            me: node.platform.parts() if node.alive or me in self._rebooting else None
             for me, node in self.nodes.items()
         }
 
@@ -234,7 +234,7 @@ class LiveWorld(AppWorld):
         node = self.nodes[me]
         if value or not node.hands.get(pin):
             node.hands[pin] = float(value)
-            node.apps.touched(pin)
+            node.platform.touched(pin)
         else:  # a click may be too short for an app that looks at its button now and then
             self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (me, pin, turn))
 
@@ -242,7 +242,7 @@ class LiveWorld(AppWorld):
         me, pin, turn = click
         if self._turns[me, pin] is turn:
             self.nodes[me].hands[pin] = 0.0
-            self.nodes[me].apps.touched(pin)
+            self.nodes[me].platform.touched(pin)
 
     def run_at(self, speed: float) -> None:
         """Let `speed` seconds pass in a real second; 0: time stands still."""
