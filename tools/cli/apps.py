@@ -13,7 +13,7 @@ from raftnow.host_ui.client.printing import echo
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
 from raftnow.tools.boards.apps import load
 from raftnow.tools.boards.apps import push as send
-from raftnow.tools.boards.patch import read_running as look_at_firmware
+from raftnow.tools.boards.patch import read_firmware
 from raftnow.tools.cli.common import ClusterFile, Json, connect, fail, progress
 
 group = typer.Typer()
@@ -54,7 +54,7 @@ def push(
     """Run an app on all nodes. They get it by radio, and start it together."""
     with connect(cluster) as link:
         members = link.present()
-        firmware = look_at_firmware(link, link.wait_leader(ANSWER_S))
+        firmware = read_firmware(link, link.wait_leader(ANSWER_S))
         app = load(file, is_source=firmware is not None and not firmware.hashes)
         size_kb = len(app.bundle) / 1024
         progress("%s: %.1f KB for %d nodes" % (app.name, size_kb, len(members)))
