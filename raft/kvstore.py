@@ -102,10 +102,8 @@ def check_key(key: object) -> None:
             return
     elif type(key) is int and 0 <= key <= 0xFFFF:
         return
-    text = (
-        "a key is an integer of 0 to 65535, or a string of 1 to %d bytes, not only digits: not %r"
-    )
-    raise ValueError(text % (KEY_MAX_BYTES, key))
+    text = "a key is an integer of 0 to 65535, or a string of 1 to %d bytes, not only digits"
+    raise ValueError(text % KEY_MAX_BYTES + ": not %r" % (key,))
 
 
 def _packed(value: "Value | None") -> bytes:

@@ -70,7 +70,7 @@ function show(now) {
   showChosen(now);
   showTime(now.time);
   showLesson(now.lesson);
-  showPlaces(now.keys);
+  showKeys(now.keys);
   if (now.is_new) $("events").replaceChildren();
   log($("events"), now.events.map(([ms, kind, text]) => event(ms, kind, text)), EVENTS_MAX);
   for (const [kind, text] of now.notices) {
@@ -154,7 +154,7 @@ $("moment").oninput = () => sendCommand("go", $("moment").valueAsNumber);
 
 // Values.
 
-function showPlaces(keys) {
+function showKeys(keys) {
   renew($("keys"), keys, () =>
     keys.map(([key, value, others]) => {
       const change = make("button", { ariaLabel: `${key}: ${value}. Change it` });

@@ -15,7 +15,7 @@ from raftnow.raft.settings import Settings
 
 sys.modules.update({"socket": None, "select": None})  # only a chip has them
 _NODES = 5
-_PLACES = 20
+_KEYS = 20
 _TURNS = 2000
 
 
@@ -41,13 +41,13 @@ class StubBroker:
 
 
 now_ms = 0
-machine = KeyValueStore()
+store = KeyValueStore()
 members = Configuration([(me, 1, VOTER, me) for me in range(1, _NODES + 1)])
-raft = Raft(1, 1, members, machine, Settings(), lambda n: 0)
-replica = Replica(raft, machine, lambda: now_ms, lambda: None)
+raft = Raft(1, 1, members, store, Settings(), lambda n: 0)
+replica = Replica(raft, store, lambda: now_ms, lambda: None)
 neighbours = Neighbours()
-for n in range(_PLACES):
-    machine.apply(set_command("place %d" % n, n))
+for n in range(_KEYS):
+    store.apply(set_command("key %d" % n, n))
 before = used()
 from raftnow.firmware.gateway import gateway  # noqa: E402
 
