@@ -137,8 +137,8 @@ class _Node(LiveNode):
         self._has_waited = False  # as leader, for almost a minute after the end of its epoch
         assert self.running.gateway is not None
         self._gateway: gateway.Gateway = self.running.gateway
-        _after(self._gateway, "_does_well", self._on_verdict)
-        _after(self._gateway, "_say", self._on_report)
+        _after(self._gateway, "_is_appointee_healthy", self._on_verdict)
+        _after(self._gateway, "_set_report", self._on_report)
         _after(self._gateway, "_run", self._on_attempt)
 
     def enqueue_frame(self, frame: bytes, rssi: int) -> None:
@@ -155,19 +155,19 @@ class _Node(LiveNode):
 
     def is_gateway(self) -> bool:
         """True if the node is up, and believes that it is appointed."""
-        return self.alive and self._gateway.is_named()
+        return self.alive and self._gateway.is_appointed()
 
-    def _on_verdict(self, does_well: bool, now_ms: int) -> None:
+    def _on_verdict(self, is_healthy: bool, now_ms: int) -> None:
         """The leader has decided whether to keep the gateway."""
         leader, note = self._gateway, self.world.note
-        if does_well or not leader._named:
+        if is_healthy or not leader._appointee:
             return
-        if leader._said is None:
+        if leader._last_report is None:
             note("gateway_unreported")
-        elif leader._said & 0xFF == gateway.ACTIVE:
-            note("gateway_mute" if leader._there_ms == now_ms else "gateway_silent")
-        elif leader._said & 0xFF == gateway.NO_BROKER:
-            note("gateway_without_broker", now_ms - leader._told_ms < gateway._SILENT_MS)
+        elif leader._last_report & 0xFF == gateway.ACTIVE:
+            note("gateway_mute" if leader._last_contact_ms == now_ms else "gateway_silent")
+        elif leader._last_report & 0xFF == gateway.NO_BROKER:
+            note("gateway_without_broker", now_ms - leader._reported_ms < gateway._SILENT_MS)
 
     def _on_report(self, _, kind: int, number: int = 0) -> None:
         if kind == gateway.FAILED:
@@ -184,7 +184,7 @@ class _Node(LiveNode):
 
         def on_close(_) -> None:
             # In these outages nobody else ends the connection: the gateway has given up on it.
-            if self.alive and self._gateway._word == gateway.NO_BROKER:
+            if self.alive and self._gateway._own_report == gateway.NO_BROKER:
                 world.note("broker_connect", not stream.sent_ms)
                 world.note("broker_ping", stream.is_stalled)
                 world.note("broker_backlog", world.outage == "no_ping_answers")
