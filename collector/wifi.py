@@ -6,7 +6,7 @@ import network
 from raftnow.raft.message import const
 
 _POLL_MS = const(500)
-_SAY_MS = const(10_000)
+_LOG_MS = const(10_000)
 
 
 class AccessPoint:
@@ -52,27 +52,27 @@ class WifiStation:
         self._ssid = settings.ssid
         self._wlan = network.WLAN(network.STA_IF)
         self._wlan.connect(settings.ssid, settings.password)
-        self._was_in = False
+        self._was_connected = False
         self._due_ms = 0
-        self._say_ms = 0
+        self._log_ms = 0
 
     def poll(self, now_ms):
         """Notice a new connection or channel. The Wi-Fi driver reconnects by itself."""
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + _POLL_MS
-        is_in = self._wlan.isconnected()
-        if is_in:
-            if not self._was_in:
+        is_connected = self._wlan.isconnected()
+        if is_connected:
+            if not self._was_connected:
                 # With each connection, the Wi-Fi driver begins to save power, and would miss
                 # frames.
                 self._wlan.config(pm=network.WLAN.PM_NONE)
-            if self._radio.follow() or not self._was_in:
+            if self._radio.follow() or not self._was_connected:
                 address = self._wlan.ifconfig()[0]
                 print(
                     "raftnow: in %s, channel %d, as %s" % (self._ssid, self._radio.channel, address)
                 )
-        elif now_ms >= self._say_ms:
-            self._say_ms = now_ms + _SAY_MS
+        elif now_ms >= self._log_ms:
+            self._log_ms = now_ms + _LOG_MS
             print("raftnow: not in the network %s: status %s" % (self._ssid, self._wlan.status()))
-        self._was_in = is_in
+        self._was_connected = is_connected

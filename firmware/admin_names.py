@@ -16,7 +16,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_RESTART: "restart with that patch",
 }
 
-# What the field `member` of each ADMIN_REQUEST holds.
+# What the field `argument` of each ADMIN_REQUEST holds.
 ADMIN_ARGUMENTS = {
     admin.ADMIN_TRANSFER: "node id",
     admin.ADMIN_REMOVE: "node id",

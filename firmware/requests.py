@@ -73,13 +73,13 @@ class Requests:
             return admin.NO_FAULTS if self._faults is None else self._faults.inject(raft, message)
         if message.operation == admin.ADMIN_TRANSFER:
             try:
-                raft.transfer(message.member)
+                raft.transfer(message.argument)
             except NotLeader:
                 return codes.NO_LEADER
             except ValueError:
                 return admin.NOT_A_VOTER
         elif message.operation == admin.ADMIN_RESTART:
-            self._apps.restart(message.member)
+            self._apps.restart(message.argument)
         elif message.operation not in _LEADER_OPERATIONS:
             return admin.BAD_ADMIN_REQUEST
         elif raft.role != codes.LEADER:
@@ -87,20 +87,20 @@ class Requests:
         else:
             try:
                 if message.operation in _CHANGES:
-                    membership.change_role(raft, message.member, _CHANGES[message.operation])
+                    membership.change_role(raft, message.argument, _CHANGES[message.operation])
                 elif message.operation in (admin.ADMIN_RUN, admin.ADMIN_PATCH):
-                    self._apps.activate(message.operation, message.member)
+                    self._apps.activate(message.operation, message.argument)
                 elif message.operation == admin.ADMIN_FAILS:
-                    self._apps.note_failure(message.sender, message.member)
+                    self._apps.note_failure(message.sender, message.argument)
                 elif message.operation == admin.ADMIN_GATEWAY_REPORT:
                     if self._gateway is not None:
-                        self._gateway.on_report(message.src, message.member)
+                        self._gateway.on_report(message.src, message.argument)
                 elif self._channels is None:
                     return admin.BAD_CHANGE
                 elif message.src < codes.FIRST_CLIENT_ID:
-                    self._channels.move(message.member)
+                    self._channels.move(message.argument)
                 else:
-                    self._channels.propose_move(message.member)
+                    self._channels.propose_move(message.argument)
             except (membership.ChangePending, Busy):
                 return admin.NOT_NOW
             except ValueError:

@@ -33,7 +33,7 @@ def start(collect):
         print("raftnow: role %s, channel %d" % (config.role, config.channel))
         if config.role == "collector":
             return lambda: collect(config), None
-        node = member(config)
+        node = start_node(config)
     except ConfigError as error:
         return None, "config: %s" % error
     except JournalDamaged as error:
@@ -60,7 +60,7 @@ def _run(node):
         node.stop()
 
 
-def member(config):
+def start_node(config):
     """Start this node as a member of the cluster; returns its `firmware.node.Node`. Raises
     ConfigError if the LED's GPIO does not exist."""
     led = None if config.led < 0 else Led(_light(config.led, config.led_low))

@@ -137,7 +137,7 @@ def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
         if end <= len(data):
             if head < _ZERO:
                 text = str(data[at:end], "utf-8")
-                if len(text) == head or _is_for_all(text):
+                if len(text) == head or _is_strict_utf8(text):
                     return text, end
             else:
                 value = unpack_from("<i", data, at)[0]
@@ -146,7 +146,7 @@ def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
     raise ValueError("neither a string nor an integer")
 
 
-def _is_for_all(text: str) -> bool:
+def _is_strict_utf8(text: str) -> bool:
     """False for text that only MicroPython accepts: overlong forms, and surrogates."""
     return all([chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text])
 

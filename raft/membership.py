@@ -247,11 +247,11 @@ def adjust_voters(raft: "Raft") -> None:
         if peer != raft.identity and member_timers.is_silent_for(
             raft, peer, raft.settings.remove_ms
         ):
-            _try(raft, peer, REMOVED)
+            _try_change_role(raft, peer, REMOVED)
             return
     voters = len(configuration.voters)
     if voters % 2 == 0 or voters < raft.settings.planned_voters and len(ready) > 1:
-        _try(raft, ready[0], VOTER)
+        _try_change_role(raft, ready[0], VOTER)
 
 
 def _is_ready(raft: "Raft", peer: int) -> bool:
@@ -261,7 +261,7 @@ def _is_ready(raft: "Raft", peer: int) -> bool:
     return raft.now_ms - since_ms >= raft.settings.promote_ms
 
 
-def _try(raft: "Raft", peer: int, role: int) -> None:
+def _try_change_role(raft: "Raft", peer: int, role: int) -> None:
     try:
         change_role(raft, peer & 0xFF, role)
     except ValueError:

@@ -23,7 +23,7 @@ from raftnow.raft.wire import BODY_SIZES, FRAME_MAX, HEADER_SIZE, TAG_SIZE
 
 FREE_IN_APP_CHUNK = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
-DAMAGES = OSError, ValueError, IndexError  # the exceptions that reading a damaged file raises
+READ_ERRORS = OSError, ValueError, IndexError  # the exceptions that reading a damaged file raises
 _FILES = "program."  # the number follows
 _NEW = _FILES + "new"  # an app that is not complete, or not checked yet
 _FOLDER = "/program"
@@ -53,7 +53,7 @@ def remove(files, number):
     files.remove(_FILES + str(number))
 
 
-def is_whole(files, number):
+def is_intact(files, number):
     """True if app `number` is there and undamaged. Deletes a damaged one. Takes some 100 ms."""
     if number not in numbers(files):
         return False
@@ -74,7 +74,7 @@ def _check(files, name, number):
             yield None
         app.close()
         yield number_of(digest.digest()) == number
-    except DAMAGES:
+    except READ_ERRORS:
         yield False
 
 

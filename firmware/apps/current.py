@@ -52,7 +52,7 @@ class AppManager:
         if self.runs:
             from raftnow.firmware.apps import app_files
 
-            if not app_files.is_whole(files, self.runs):
+            if not app_files.is_intact(files, self.runs):
                 self.runs = 0
         self._since_ms = replica.now_ms()
         self._module = ""  # name of the module that runs, empty if none does
@@ -60,7 +60,7 @@ class AppManager:
         self.rollback_error = b""  # what went wrong with the newer app that was given up
         self._reports_left = 0  # how often to report to the leader that the app fails here
         self._report_ms = 0
-        self._fails_on = []  # leader: nodes that report a failure
+        self._failed_nodes = []  # leader: nodes that report a failure
         patch = numbers.get(nvs.PATCH)
         self._patch = abs(patch)  # the patch for the next start
         self._is_on_trial = patch > 0 and patch != numbers.get(nvs.GOOD_PATCH)
@@ -119,7 +119,7 @@ class AppManager:
         self.runs = app
         self._since_ms = now_ms
         self._reports_left = 0
-        self._fails_on.clear()
+        self._failed_nodes.clear()
         self.deployment().remove_old()
 
     def is_outdated(self) -> bool:
@@ -160,7 +160,7 @@ class AppManager:
             text += b"\n" + self.rollback_error
         return (head + text)[:FREE_IN_STATUS]
 
-    def works(self):
+    def mark_stable(self):
         """The app has run well for a minute: do not return to the one before any more."""
         self.started(self._module)
         self._numbers.set(nvs.GOOD_APP, self.runs)
@@ -183,7 +183,7 @@ class AppManager:
                 message = raft.outbox.add(codes.ADMIN_REQUEST, raft.leader, raft.term)
                 message.request = 0
                 message.operation = admin.ADMIN_FAILS
-                message.member = self.runs
+                message.argument = self.runs
         return self._report_ms
 
     # The leader's part.
@@ -210,8 +210,8 @@ class AppManager:
         if not number == app == self.runs or number == before:
             return
         nodes = raft.configuration.voters + raft.configuration.learners
-        self._fails_on = [one for one in nodes if one == peer or one in self._fails_on]
-        if 2 * len(self._fails_on) > len(nodes):
+        self._failed_nodes = [one for one in nodes if one == peer or one in self._failed_nodes]
+        if 2 * len(self._failed_nodes) > len(nodes):
             try:
                 # Both numbers are the same from now on, so this app is not given up in turn.
                 raft.propose_metadata(with_field(metadata, APP, before))

@@ -175,7 +175,7 @@ class Deployment:
         try:
             app = app_files.load(self._files, number)
             data = app.read(message.offset)
-        except app_files.DAMAGES:  # or there is no such chunk
+        except app_files.READ_ERRORS:  # or there is no such chunk
             return
         raft = self._raft
         chunk = raft.outbox.add(codes.APP_CHUNK, codes.EVERYONE, raft.term)

@@ -30,7 +30,7 @@ def install(number):
     patch is for another firmware."""
     global installed
     files = Files()
-    if not app_files.is_whole(files, number):
+    if not app_files.is_intact(files, number):
         return 0
     names = app_files.mount(files, number)
     if names[0] != firmware_name(HASHES):

@@ -270,7 +270,7 @@ class Runner:
         if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
             self._is_stable = True
             self._backoff_ms = _BACKOFF_MIN_MS
-            self._apps.works()
+            self._apps.mark_stable()
             self._platform.on_stable()
         return True
 

@@ -16,7 +16,12 @@ import json
 from binascii import unhexlify
 
 from raftnow.firmware.config_values import is_decimal
-from raftnow.firmware.gateway.mqtt import COMMAND_OPTIONS, STATE_OPTIONS, WANTED_MAX, MqttClient
+from raftnow.firmware.gateway.mqtt import (
+    COMMAND_OPTIONS,
+    RECEIVE_MAXIMUM,
+    STATE_OPTIONS,
+    MqttClient,
+)
 from raftnow.raft import message as codes
 from raftnow.raft.kvstore import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set_command
 from raftnow.raft.message import const
@@ -27,9 +32,9 @@ _LATE_MS = const(10_000)  # a change that is not made by then is dropped: later,
 _AGAIN_MS = const(100)
 _POLL_MS = const(1000)
 _SILENT = const(3)  # a node that was not heard in this many looks is shown as away
-_SAID_MAX = const(40)  # letters of a wanted value in "result"
+_ECHOED_MAX = const(40)  # letters of a wanted value in "result"
 # One more than a broker may leave unacknowledged, so that the answer to a ping can be read.
-_QUEUE_MAX = WANTED_MAX + 1
+_QUEUE_MAX = RECEIVE_MAXIMUM + 1
 _MESSAGES_PER_POLL = const(4)  # then the cluster's frames get their turn
 _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
 _STALE_MAX = const(64)  # retained topics that wait to be corrected; a resync finds the others
@@ -65,7 +70,7 @@ class BrokerConnection:
         self._resync_ms = 0  # no resync before this time
         self._health = {}  # {node, 0: the leader: [frames heard, silent looks, text sent]}
         self._poll_ms = 0
-        self._wanted = []  # changes that came: [(key, text or None if too long, number, time)]
+        self._commands = []  # changes that came: [(key, text or None if too long, number, time)]
         self._is_proposed = False  # the first of them
         self._ask_ms = 0  # when to propose it again
         will = self._base + "online", "offline"
@@ -78,11 +83,11 @@ class BrokerConnection:
         client = self._client
         for _ in range(_MESSAGES_PER_POLL):
             # After a break, Mosquitto 2.0 sends more messages than we have asked for.
-            message = client.poll(now_ms, len(self._wanted) < _QUEUE_MAX)
+            message = client.poll(now_ms, len(self._commands) < _QUEUE_MAX)
             if message is None:
                 break
             self._on_message(now_ms, *message)
-        if self._wanted:
+        if self._commands:
             self._change(now_ms)
         if not client.has_space():
             return
@@ -274,8 +279,8 @@ class BrokerConnection:
         if len(levels) == 3 and levels[0] == "store" and levels[2] == "set":
             name = levels[1]
             if len(name) > _LEVEL_MAX:
-                name, text = name[:_SAID_MAX], None
-            self._wanted.append((name, text, number, now_ms))
+                name, text = name[:_ECHOED_MAX], None
+            self._commands.append((name, text, number, now_ms))
             return
         if number:
             self._client.acknowledge(number)
@@ -318,10 +323,10 @@ class BrokerConnection:
         if not self._is_proposed:
             # The next gateway repeats every change whose acknowledgement the broker lacks. So that
             # this is only the last one, wait for the broker, unless its answer cannot be read.
-            is_acknowledged = self._client.is_flushed() or len(self._wanted) == _QUEUE_MAX
+            is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
             if is_acknowledged and now_ms >= self._ask_ms:
-                self._propose(*self._wanted[0][:2])
-        elif result in _AGAIN and now_ms - self._wanted[0][3] < _LATE_MS:
+                self._propose(*self._commands[0][:2])
+        elif result in _AGAIN and now_ms - self._commands[0][3] < _LATE_MS:
             self._is_proposed = False
             self._ask_ms = now_ms + _AGAIN_MS
         else:
@@ -343,9 +348,9 @@ class BrokerConnection:
         self._writer.write(command)
 
     def _finish(self, result):
-        name, text, number, _ = self._wanted.pop(0)
+        name, text, number, _ = self._commands.pop(0)
         self._is_proposed = False
-        result = "%s to %s: %s" % (name, "..." if text is None else text[:_SAID_MAX], result)
+        result = "%s to %s: %s" % (name, "..." if text is None else text[:_ECHOED_MAX], result)
         self._client.publish(self._base + "result", result, False)
         if number:  # the broker waits for an acknowledgement
             self._client.acknowledge(number)

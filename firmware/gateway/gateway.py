@@ -150,7 +150,7 @@ class Gateway:
         self._since_ms = None  # when it began to serve
         self._own_report = None  # its report to the leader: kind, and the other number << 8
         self._report_due_ms = 0  # when that is sent again
-        self._led_ms = 0  # when there was last a leader
+        self._leader_seen_ms = 0  # when there was last a leader
         # While this node leads.
         self._appointee = None  # id of the node that is named; None: we do not lead
         self._appointed_ms = 0
@@ -169,7 +169,7 @@ class Gateway:
             return
         self._due_ms = now_ms + _POLL_MS
         if raft.leader != codes.NOBODY:
-            self._led_ms = now_ms
+            self._leader_seen_ms = now_ms
         if raft.role != codes.LEADER:
             self._appointee = None
         elif raft.is_current():
@@ -251,7 +251,7 @@ class Gateway:
     def is_appointed(self):
         """True if this node is to serve, as far as it knows."""
         raft = self._replica.raft
-        is_led = self._replica.now_ms() - self._led_ms < _CUT_OFF_MS
+        is_led = self._replica.now_ms() - self._leader_seen_ms < _CUT_OFF_MS
         return is_led and self._appointment() & 0xFF == raft.id
 
     def _send_report(self, raft, now_ms):
@@ -268,7 +268,7 @@ class Gateway:
             )
             message.request = 0
             message.operation = admin.ADMIN_GATEWAY_REPORT
-            message.member = report
+            message.argument = report
 
     def _set_report(self, kind, number=0):
         report = kind | number << 8
@@ -355,12 +355,12 @@ class Gateway:
         # After that, one heartbeat has to reach us, and our ack the leader.
         deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
         router.join()
-        while not router.is_in():
+        while not router.is_connected():
             now_ms = replica.now_ms()
             if is_needed and now_ms - max(began_ms, raft.leader_contact_ms) >= deaf_max_ms:
                 raise GatewayError(NEEDED)
             if now_ms - began_ms >= _ROUTER_MS:
-                raise GatewayError(NO_ROUTER, router.why_not())
+                raise GatewayError(NO_ROUTER, router.failure_reason())
             yield
 
     def _majority_needs_us(self):
@@ -396,7 +396,9 @@ class Gateway:
             # So `connection` never sees the result FENCED: the broker keeps that change for the
             # next one.
             while (
-                self._appointment() == appointment and self.is_appointed() and self._router.is_in()
+                self._appointment() == appointment
+                and self.is_appointed()
+                and self._router.is_connected()
             ):
                 connection.poll(replica.now_ms())
                 if connection.is_online and self._own_report != ACTIVE:
@@ -410,8 +412,8 @@ class Gateway:
         finally:
             if stream is not None:
                 stream.close()
-        if not self._router.is_in():
-            raise GatewayError(NO_ROUTER, self._router.why_not())
+        if not self._router.is_connected():
+            raise GatewayError(NO_ROUTER, self._router.failure_reason())
         if self.is_appointed():
             # Another node may be connected already: wait until we hear that it was named.
             yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)

@@ -15,12 +15,13 @@ _READ = const(512)
 _PORTION = const(1400)  # bytes
 _PACKET_MAX = const(1024)  # bytes; a broker that sends a longer packet is disconnected
 _LENGTH_SIZE_MAX = const(4)  # bytes of a variable-length integer (MQTT 5, 1.5.5)
-WANTED_MAX = const(8)  # the broker sends at most this many messages before we acknowledge one
+RECEIVE_MAXIMUM = const(8)  # the broker sends at most this many messages before we acknowledge one
 _IDLE_MS = const(1000)  # from one ping to the next, whatever is received meanwhile
 _KEEP_ALIVE_MS = const(2500)  # the same while a ping is unanswered
 _GONE_MS = const(5000)  # a ping is unanswered and no packet comes for this time: the broker is gone
 _BACKLOG_MS = const(60_000)  # how long the answer to a ping may wait behind other packets
-_KEEPS_S = const(5)  # after 1.5 times this time without a packet, the broker ends the connection
+# After 1.5 times this time without a packet, the broker ends the connection.
+_KEEP_ALIVE_S = const(5)
 
 _CONNECT, _CONNACK, _PUBLISH, _PUBACK = const(0x10), const(0x20), const(0x30), const(0x40)
 _SUBSCRIBE, _PINGREQ, _PINGRESP, _DISCONNECT = const(0x82), const(0xC0), const(0xD0), const(0xE0)
@@ -90,22 +91,22 @@ class MqttClient:
         self._in = b""
         self._out = []  # packets to send; joined, they would need a large free block of memory
         self._out_size = 0  # bytes of all these
-        self._is_in = False  # the broker has accepted the connection
+        self._is_connected = False  # the broker has accepted the connection
         self._unanswered = 1  # pings; at first, the CONNECT
         self._waits_since_ms = now_ms  # when `_unanswered` was last 0
         self._pinged_ms = now_ms
-        self._heard_ms = now_ms
+        self._received_ms = now_ms
         self._needs_ping = False  # a packet was queued after the last ping
         # The will is retained, and is sent late: another node may connect before.
         flags = 0x24 | (0xC0 if user[0] else 0)
-        body = _text("MQTT") + pack(">BBH", 5, flags, _KEEPS_S)
-        body += pack(">BBIBIBH", 13, 0x11, gone_s, 0x27, _PACKET_MAX, 0x21, WANTED_MAX)
+        body = _text("MQTT") + pack(">BBH", 5, flags, _KEEP_ALIVE_S)
+        body += pack(">BBIBIBH", 13, 0x11, gone_s, 0x27, _PACKET_MAX, 0x21, RECEIVE_MAXIMUM)
         body += _text(name) + pack(">BBI", 5, 0x18, gone_s) + _text(will[0]) + _text(will[1])
         if user[0]:
             body += _text(user[0]) + _text(user[1])
-        self._say(_CONNECT, body)
+        self._enqueue(_CONNECT, body)
 
-    def _say(self, kind, body):
+    def _enqueue(self, kind, body):
         size = len(body)
         head = bytearray([kind])
         while size > 127:
@@ -118,22 +119,22 @@ class MqttClient:
 
     def publish(self, topic, text, is_kept=True):
         """Send `text` to `topic`. `is_kept`: the broker keeps it for later subscribers."""
-        self._say(_PUBLISH | is_kept, _text(topic) + b"\0" + text.encode())
+        self._enqueue(_PUBLISH | is_kept, _text(topic) + b"\0" + text.encode())
 
     def subscribe(self, options):
         """`options`: {filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
         body = b"\0\1\0"
         for topic in options:
             body += _text(topic) + bytes([options[topic]])
-        self._say(_SUBSCRIBE, body)
+        self._enqueue(_SUBSCRIBE, body)
 
     def acknowledge(self, number):
         """The message with this number is done: the broker can forget it."""
-        self._say(_PUBACK, pack(">H", number))
+        self._enqueue(_PUBACK, pack(">H", number))
 
     def has_space(self):
         """True if the broker has got the last portion, and the next one is not full."""
-        return self._is_in and not self._unanswered and self._out_size < _PORTION
+        return self._is_connected and not self._unanswered and self._out_size < _PORTION
 
     def is_flushed(self) -> bool:
         """True if the broker has processed every packet so far."""
@@ -143,7 +144,7 @@ class MqttClient:
         """Send packets that wait, and return the next message, (topic, data, number), or None. A
         number other than 0 has to be acknowledged. `hears`: False to take no message now. Raises
         BrokerRejected, OSError."""
-        if self._is_in:
+        if self._is_connected:
             self._ping_if_due(now_ms)
         while self._out:
             size = self._stream.write(self._out[0])
@@ -161,7 +162,7 @@ class MqttClient:
                 raise OSError("malformed packet")
         if self._unanswered:
             waited_ms = now_ms - self._waits_since_ms
-            if min(waited_ms, now_ms - self._heard_ms) >= _GONE_MS or waited_ms >= _BACKLOG_MS:
+            if min(waited_ms, now_ms - self._received_ms) >= _GONE_MS or waited_ms >= _BACKLOG_MS:
                 raise OSError("no answer")
         return message
 
@@ -175,7 +176,7 @@ class MqttClient:
             self._waits_since_ms = now_ms
         else:
             return
-        self._say(_PINGREQ, b"")
+        self._enqueue(_PINGREQ, b"")
         self._unanswered += 1
         self._pinged_ms = now_ms
 
@@ -187,13 +188,13 @@ class MqttClient:
             packet = self._next()
         if packet is None:
             return None
-        self._heard_ms = now_ms
+        self._received_ms = now_ms
         kind, body = packet
         if kind == _CONNACK or kind == _DISCONNECT:
             reason = body[kind == _CONNACK] if body else 0
             if reason or kind == _DISCONNECT:
                 raise BrokerRejected(reason)
-            self._is_in = True
+            self._is_connected = True
             self._unanswered = 0
         elif kind == _PINGRESP and self._unanswered:
             self._unanswered -= 1

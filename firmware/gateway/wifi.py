@@ -18,11 +18,11 @@ class Router:
         self._wlan.config(reconnects=0)  # else the driver would search for a lost router for ever
         self._wlan.connect(*self._wanted)
 
-    def is_in(self):
+    def is_connected(self):
         """True while this node is in the router's network."""
         return self._wlan.isconnected()
 
-    def why_not(self):
+    def failure_reason(self):
         """MicroPython's status. It names the reason some seconds after a failure."""
         return self._wlan.status()
 

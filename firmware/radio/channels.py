@@ -283,7 +283,7 @@ class Channels:
             message = raft.outbox.add(codes.ADMIN_REQUEST, raft.leader, raft.term)
             message.request = 0
             message.operation = admin.ADMIN_MOVE
-            message.member = self._requested_channel
+            message.argument = self._requested_channel
 
     def move(self, channel):
         """Leader: move the cluster to `channel`, as a node asks for it. Raises as `propose_move`,

@@ -236,8 +236,8 @@ class Recovery:
         self.storage = storage
         self.generation = 1
         self.sequence = 0
-        self._coming: bytearray | None = None  # a snapshot that is not complete yet
-        self._coming_index = 0
+        self._partial_snapshot: bytearray | None = None  # a snapshot that is not complete yet
+        self._partial_index = 0
 
     def run(self):
         """Read the whole storage. Returns a Recovered. Raises JournalDamaged."""
@@ -336,15 +336,15 @@ class Recovery:
                     "the snapshot at %s replaces no entries" % self.storage.location(at)
                 )
             if offset == 0:
-                self._coming_index = index
-                self._coming = bytearray()
-            coming = self._coming
-            if coming is None or self._coming_index != index or offset != len(coming):
+                self._partial_index = index
+                self._partial_snapshot = bytearray()
+            partial = self._partial_snapshot
+            if partial is None or self._partial_index != index or offset != len(partial):
                 raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
-            coming.extend(payload[12:])
-            if len(coming) >= total:
-                self._coming = None
-                _install_snapshot(found, Snapshot(index, term, bytes(coming)))
+            partial.extend(payload[12:])
+            if len(partial) >= total:
+                self._partial_snapshot = None
+                _install_snapshot(found, Snapshot(index, term, bytes(partial)))
 
     def _numbers(self, layout, payload, at):
         """The numbers at the beginning of `payload`, from the record at byte `at`."""

@@ -46,7 +46,7 @@ _ERASE = const(6)  # ioctl
 _NUMBERS_APART = const(1000)  # more than are skipped in a row by states that were never completed
 _ENOSPC = const(28)
 _EIO = const(5)
-_SPOILED = bytes(_COMPLETE)  # makes a header invalid; the marks stay as they are
+_INVALID_HEADER = bytes(_COMPLETE)  # makes a header invalid; the marks stay as they are
 _NO_RECORD = const(8)  # this many zeros after a record's mark make the record invalid
 _BLANK = b"\xff" * 128
 _MARK = b"\0"
@@ -69,7 +69,7 @@ class RingStorage(JournalStorage):
         self._uses = bytearray(count)  # of each sector: _DIRTY, _READY, _TAKEN or _BAD
         self._erases = array("I", [0] * count)  # of each sector since it was new
         self._chain = []  # sectors of the state, oldest first
-        self._befores = []  # at boot: the last record before each sector of the state
+        self._previous_sequences = []  # at boot: the last record before each sector of the state
         self._rewriting = False
         self._replaced = -1  # the newest sector of the state that is being replaced
         self._length_at_rewrite = 1  # sectors that the state had when it was rewritten
@@ -112,7 +112,7 @@ class RingStorage(JournalStorage):
             # goes first: if the power goes again meanwhile, the rest is still an incomplete state.
             while chain:
                 number = chain.pop()
-                self._spoil(opened.pop(number)[0])
+                self._invalidate(opened.pop(number)[0])
         if lost:
             raise JournalDamaged("sector number %d of the journal is missing" % lost)
         if not chain:
@@ -137,7 +137,7 @@ class RingStorage(JournalStorage):
             self._mark(opened[number][0], _CLOSED)
         for number in chain:
             self._chain.append(opened[number][0])
-            self._befores.append(opened[number][2])
+            self._previous_sequences.append(opened[number][2])
             self._use(opened[number][0], _TAKEN)
         self._erase_ahead()
         self._buffer = bytearray(SECTOR)
@@ -169,7 +169,7 @@ class RingStorage(JournalStorage):
             elif erased and head[_OPENED:] == _BLANK[: _RECORDS - _OPENED]:
                 self._use(sector, _READY)
             else:
-                if head[:_COMPLETE] != _SPOILED:
+                if head[:_COMPLETE] != _INVALID_HEADER:
                     torn.append(sector)
                 if erased and is_marked(head[_COMPLETE]) and not self._is_blank(sector, _RECORDS):
                     orphan = sector
@@ -189,7 +189,7 @@ class RingStorage(JournalStorage):
         """Make torn headers invalid for good. A bit that a power cut left between 0 and 1 may be
         read either way: the same header could be valid at the next boot."""
         for sector in torn:
-            self._spoil(sector)
+            self._invalidate(sector)
 
     def _load(self, part):
         self._part = part
@@ -218,11 +218,11 @@ class RingStorage(JournalStorage):
         there are no more parts."""
         if self._part + 1 < len(self._chain):
             self._load(self._part + 1)
-            return self._befores[self._part]
+            return self._previous_sequences[self._part]
         if self._chain:
             self._at = self._pos
         self._buffer = None
-        self._befores = []
+        self._previous_sequences = []
         return None
 
     def location(self, at):
@@ -337,7 +337,7 @@ class RingStorage(JournalStorage):
                 self._head(sector, self._highest, previous, before)
                 break
             except OSError:
-                self._spoil(sector)
+                self._invalidate(sector)
                 self._use(sector, _BAD)
         if self._chain:
             self._mark(self._newest, _CLOSED)
@@ -395,7 +395,7 @@ class RingStorage(JournalStorage):
         self.erases += 1
         try:
             # Invalid first: the header of a half erased sector must not look valid.
-            self._flash.writeblocks(sector, _SPOILED, 0)
+            self._flash.writeblocks(sector, _INVALID_HEADER, 0)
             self._flash.ioctl(_ERASE, sector)
             if not self._is_blank(sector, 0):
                 raise OSError(_EIO)
@@ -444,10 +444,10 @@ class RingStorage(JournalStorage):
         except OSError:
             pass
 
-    def _spoil(self, sector):
+    def _invalidate(self, sector):
         """Make the header of `sector` invalid: it is not part of the journal any more."""
         try:
-            self._program(sector, 0, _SPOILED)
+            self._program(sector, 0, _INVALID_HEADER)
         except OSError:
             pass  # later sectors get higher numbers, so this one does not count
 

@@ -156,7 +156,7 @@ def _said(message, name):
         return "%d  %s" % (value, PART_TEXTS.get(value, "unknown part"))
     if name == "type":
         return "%d  %s" % (value, TYPE_NAMES[value])
-    if name in ("src", "dst", "vote", "leader", "member"):
+    if name in ("src", "dst", "vote", "leader", "argument"):
         return "%d  %s" % (value, member_name(value)) if value >= FIRST_CLIENT_ID else str(value)
     if name == "role" and value < len(ROLE_NAMES):
         return "%d  %s" % (value, ROLE_NAMES[value])

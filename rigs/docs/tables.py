@@ -37,7 +37,7 @@ def protocol_tables():
             made[name] += "\n%s.\n" % _tail(kind).capitalize()
     texts, arguments = admin_names.ADMIN_TEXTS, admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
-    made["operations"] = markdown(("operation", "what it asks for", "member"), operations)
+    made["operations"] = markdown(("operation", "what it asks for", "argument"), operations)
     made["parts"] = markdown(("part", "content"), admin_names.PART_TEXTS.items())
     made["rejections"] = markdown(("reason", "text"), sorted(protocol.REJECTION_TEXTS.items()))
     return made

@@ -367,7 +367,7 @@ def test_an_app_that_has_run_well_is_not_taken_back(workshop):
     push = shop.pushes(bundle)
     assert shop.run(9000, lambda: next(push) and shop.is_one())
     for number in shop.nodes:
-        shop[number].driver.apps.works()
+        shop[number].driver.apps.mark_stable()
         shop[number].driver.apps.give_up()
     shop.run(5000)
     assert shop.apps() == {number_of(bundle)}

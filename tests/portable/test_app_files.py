@@ -58,7 +58,7 @@ def arrive(bundle, rng):
     offsets = list(range(0, len(bundle), FREE_IN_APP_CHUNK))
     while offsets:
         assert download.wanted() == min(offsets)
-        assert not app_files.is_whole(FILES, number)
+        assert not app_files.is_intact(FILES, number)
         offset = offsets[rng.below(len(offsets))]
         assert (
             download.missing()[offset // FREE_IN_APP_CHUNK // 8] >> offset // FREE_IN_APP_CHUNK % 8
@@ -90,7 +90,7 @@ def test_chunks_may_arrive_in_any_order_and_the_flash_hardly_wears():
             assert app.read(300) == bundle[300 : 2 * FREE_IN_APP_CHUNK]
             app.close()
         assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
-        assert [app_files.is_whole(FILES, number) for number in kept[-4:]] == [
+        assert [app_files.is_intact(FILES, number) for number in kept[-4:]] == [
             False,
             True,
             True,
@@ -119,18 +119,18 @@ def test_an_incomplete_or_damaged_app_is_deleted():
         download = app_files.Download(FILES, number, len(bundle))
         download.take(0, bundle[:FREE_IN_APP_CHUNK])
         download.close()
-        assert not app_files.is_whole(FILES, number)
+        assert not app_files.is_intact(FILES, number)
         arrive(bundle, Rng(3))
         with open("program.%d" % number, "r+b") as file:
             file.seek(250)
             file.write(b"b")
-        assert not app_files.is_whole(FILES, number) and os.listdir() == [], (
+        assert not app_files.is_intact(FILES, number) and os.listdir() == [], (
             "the file would only take space"
         )
         for size in (0, 1, 2, 5):
             with open("program.%d" % number, "wb") as file:
                 file.write(b"\xff" * size)
-            assert not app_files.is_whole(FILES, number)
+            assert not app_files.is_intact(FILES, number)
 
 
 def test_a_wrong_chunk_is_ignored():

@@ -38,7 +38,7 @@ class ChannelNode:
             self.now += 1
             self.raft.now_ms = self.now
             self.channels.tick(self.now)
-            self.raft.outbox.drain(lambda m: said.append((m.type, m.data, m.member)), True)
+            self.raft.outbox.drain(lambda m: said.append((m.type, m.data, m.argument)), True)
         return said
 
     def visit(self):

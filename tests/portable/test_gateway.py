@@ -153,7 +153,7 @@ def test_a_node_that_is_cut_off_stops_and_does_not_come_back():
     house.isolate(first)
     house.until(lambda: house.named() != first and house.is_online())
     house.run(3000)
-    assert not house.routers[first].is_in()
+    assert not house.routers[first].is_connected()
     house.cut = set()
     connection = house.broker.connection
     house.run(5000)

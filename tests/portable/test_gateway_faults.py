@@ -2,7 +2,7 @@
 
 from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_of, level, typed
 from raftnow.firmware.gateway.gateway import ACTIVE
-from raftnow.firmware.gateway.mqtt import WANTED_MAX
+from raftnow.firmware.gateway.mqtt import RECEIVE_MAXIMUM
 from raftnow.raft import membership
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST
@@ -127,7 +127,7 @@ def run_with_random_faults(seed: int) -> int:
         elif house.leader() is not None:
             house.isolate(house.leader().number)
         for _ in range(1 + draws.below(16)):
-            if broker.unacknowledged() < WANTED_MAX and draws.below(2):
+            if broker.unacknowledged() < RECEIVE_MAXIMUM and draws.below(2):
                 sent += 1
                 house.want(1, str(sent))
             if broker.connection is not None and not draws.below(20):

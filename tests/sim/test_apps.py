@@ -76,4 +76,4 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     for incarnation in range(2, 100):
         apps.note_failure(incarnation << 8 | 2, number)
     world.run(1000)
-    assert number and apps.runs == number and apps._fails_on == []
+    assert number and apps.runs == number and apps._failed_nodes == []

@@ -109,7 +109,7 @@ def flash_us(size):
     storage = ring_storage.RingStorage(partition)
     storage.find()
     sector = storage._take()
-    storage._spoil(sector)
+    storage._invalidate(sector)
     began_us = time.ticks_us()
     partition.ioctl(_ERASE, sector)
     erased_us = time.ticks_us()

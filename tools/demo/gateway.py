@@ -34,22 +34,22 @@ class SimulatedRouter:
 
     def __init__(self, node):
         self._node = node
-        self._is_in = False
+        self._is_connected = False
 
     def join(self):
-        self._is_in = True
+        self._is_connected = True
 
-    def is_in(self):
-        return self._is_in
+    def is_connected(self):
+        return self._is_connected
 
-    def why_not(self):
+    def failure_reason(self):
         return 0
 
     def settle(self):
         return self._node.channel
 
     def leave(self, channel):
-        self._is_in = False
+        self._is_connected = False
 
     def connect(self, host, port):
         from raftnow.firmware.gateway.mqtt import Stream  # a browser has no sockets

@@ -56,10 +56,10 @@ class MemoryRouter:
         self.tries += 1
         self._since_ms = self._clock()
 
-    def is_in(self):
+    def is_connected(self):
         return self.listens() and self._joined == self.channel
 
-    def why_not(self):
+    def failure_reason(self):
         return self.broker.rejection or _NOT_FOUND
 
     def settle(self):

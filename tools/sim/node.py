@@ -360,7 +360,7 @@ class SimulatedNode:
         self.boot_epoch = driver.codec.epoch
         driver.codec.began_ms -= epoch_age_ms
         driver.codec.decode = self._decode
-        driver._take = partial(self._take, driver._take)
+        driver._dispatch = partial(self._take, driver._dispatch)
         if self.world.timing is not None:
             self.world.timing.slow_down(self, driver)
         driver.start()

@@ -101,7 +101,7 @@ class Timing:
         sessions.apply = _slow(node, "core", sessions.apply)
         state_machine.apply = _slow(node, "command", state_machine.apply)
         driver.replica.propose = _slow(node, "own", driver.replica.propose)
-        driver._work = _slow(node, "work", driver._work)
+        driver._run_core = _slow(node, "work", driver._run_core)
 
     def stepped(self, node):
         """A step ends."""
