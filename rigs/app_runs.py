@@ -244,9 +244,9 @@ class FuzzedWorld(AppWorld):
             self._demand_app("good")
             self._push_app(app)
             self.run(2 * _PAUSE_MS)
-        for me in self.nodes:
-            self.age(me, LIVENESS_MS)
-            self.reset(me)
+        for node_id in self.nodes:
+            self.age(node_id, LIVENESS_MS)
+            self.reset(node_id)
         self._demand_app("good")
         self._demand_gateway()
         self._push_app("raises_on_one" if len(self.nodes) > 1 else "good")
@@ -273,8 +273,8 @@ class FuzzedWorld(AppWorld):
             reading.values.pop(_APP_KEY, None)
             reading.values.pop(_BROKER_KEY, None)
 
-    def _on_console(self, me: int, text: str) -> None:
-        before, self._said[me] = self._said.get(me, ""), text
+    def _on_console(self, node_id: int, text: str) -> None:
+        before, self._said[node_id] = self._said.get(node_id, ""), text
         self.note(
             "app_backoff", before.endswith("again in 60 s") and text == "started raises_on_one"
         )
@@ -293,8 +293,8 @@ class FuzzedWorld(AppWorld):
         elif connection is not None and outage == "no_broker":
             self.broker.disconnect(0x8B)  # the server is shutting down
         elif outage == "isolated":
-            named = [me for me, node in self.nodes.items() if node.is_gateway()]
-            self.partition([named, [me for me in self.nodes if me not in named]])
+            named = [node_id for node_id, node in self.nodes.items() if node.is_gateway()]
+            self.partition([named, [node_id for node_id in self.nodes if node_id not in named]])
 
     def _tick(self, _=None) -> None:
         """What the broker's other clients do each second."""

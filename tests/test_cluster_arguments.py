@@ -54,8 +54,8 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
     # A valid value beside an odd one, or else the check of the first would hide all the others.
     @settings(max_examples=60, deadline=None, database=None)
     @given(st.sampled_from([1, 2, 3]), st.tuples(*[st.just(one) | ANYTHING for one in valid]))
-    def check(me, arguments):
-        finish(nodes, use(nodes[me], name, arguments))
+    def check(node_id, arguments):
+        finish(nodes, use(nodes[node_id], name, arguments))
 
     check()
     assert finish(nodes, nodes[1].add("changes", 1))

@@ -106,7 +106,7 @@ def test_a_write_calls_the_functions_that_the_document_lists():
     assert len(steps) > 8
     world = World(1, nodes=3)
     assert world.run_until_true(world.leader, 5000)
-    follower = next(me for me in world.nodes if me != world.leader())
+    follower = next(node_id for node_id in world.nodes if node_id != world.leader())
     write(world, follower, 0, 1)  # this opens its session
     world.run(500)
     called = []
@@ -125,8 +125,8 @@ def test_a_write_calls_the_functions_that_the_document_lists():
     assert [step for step in steps if "raftnow." + step not in way] == []
 
 
-def write(world, me, key, value):
-    asked = world.propose(me, set_command(key, value))
+def write(world, node_id, key, value):
+    asked = world.propose(node_id, set_command(key, value))
     assert world.run_until_true(lambda: asked.code == COMMITTED, 2000)
 
 

@@ -50,7 +50,9 @@ class SimulationState(NamedTuple):
             return None
         try:
             ms, speed, nodes = json.loads(datagram[protocol.CONTENT_AT : end])
-            return cls(int(ms), float(speed), {int(me): parts for me, parts in nodes.items()})
+            return cls(
+                int(ms), float(speed), {int(node_id): parts for node_id, parts in nodes.items()}
+            )
         except (AttributeError, TypeError, ValueError, RecursionError):
             return None
 

@@ -28,7 +28,9 @@ def airtime(writes=100, nodes=NODES, losses=LOSSES):
             cluster.cost_us(lambda cluster=cluster: cluster.write(cluster.world.leader()))
             floor_us = cluster.air_us(APPEND) + min(count, VOTERS_MAX) // 2 * cluster.air_us(ACK)
             per_write_us = cluster.cost_us(
-                lambda cluster=cluster: [cluster.write(me) for me in cluster.proposers(writes)],
+                lambda cluster=cluster: [
+                    cluster.write(node_id) for node_id in cluster.proposers(writes)
+                ],
                 writes,
             )
             rows.append(
@@ -57,9 +59,9 @@ def latency(writes=200, nodes=NODES):
             cluster.warm_up()
             yardstick_ms = _yardstick_us(cluster, count) / 1000
             at = {"leader": [], "follower": [], "all": []}
-            for me in cluster.proposers(writes):
-                where = "leader" if me == cluster.world.leader() else "follower"
-                asked = cluster.write(me)
+            for node_id in cluster.proposers(writes):
+                where = "leader" if node_id == cluster.world.leader() else "follower"
+                asked = cluster.write(node_id)
                 at[where].append(asked.took_ms)
                 cluster.wait(
                     lambda cluster=cluster, index=asked.index: _all_applied(cluster, index)
@@ -107,7 +109,7 @@ def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, nodes=5):
             before_us, terms = cluster.busy_us(), len(cluster.world.checks.leaders)
             asked = cluster.flood(rate, seconds)
             busy = (cluster.busy_us() - before_us) / (seconds * 1e6)
-            done = [sum(_is_done(a, me) for a in asked) for me in cluster.world.nodes]
+            done = [sum(_is_done(a, node_id) for a in asked) for node_id in cluster.world.nodes]
             rows.append(
                 {
                     "cap": percent,
@@ -123,8 +125,8 @@ def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, nodes=5):
     return {"most_committed": max(row["committed"] for row in rows), "rows": rows}
 
 
-def _is_done(asked, me):
-    return asked.node == me and asked.code == COMMITTED
+def _is_done(asked, node_id):
+    return asked.node == node_id and asked.code == COMMITTED
 
 
 def _all_applied(cluster, index):
@@ -170,7 +172,9 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
         took_ms = {"stays": [], "leaves": []}
         for number in range(2 * times):
             leader = cluster.leader()
-            writer = [me for me in cluster.world.nodes if me != leader][number // 2 % (nodes - 1)]
+            writer = [node_id for node_id in cluster.world.nodes if node_id != leader][
+                number // 2 % (nodes - 1)
+            ]
             leaves = number % 2
             if leaves:
                 cluster.world.nodes[leader].running.transfer_leadership()
@@ -230,15 +234,17 @@ def catch_up(
                 cluster = BenchCluster(nodes, seed=seed)
                 cluster.fill(strings)
                 idle = _idle_share(cluster, 1000)
-                off = [me for me in cluster.world.nodes if me != cluster.world.leader()][:count]
-                for me in off:
-                    cluster.world.crash(me)
+                off = [
+                    node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()
+                ][:count]
+                for node_id in off:
+                    cluster.world.crash(node_id)
                 for _ in range(missed):
                     cluster.write(cluster.world.leader())
                 installed = cluster.world.checks.counts["installed"]
                 before_us, began_us = cluster.busy_us(), cluster.world.now_us
-                for me in off:
-                    cluster.world.restart(me)
+                for node_id in off:
+                    cluster.world.restart(node_id)
                 cluster.settled()
                 passed_us = cluster.world.now_us - began_us
                 times_s.append(passed_us / 1e6)
@@ -277,9 +283,9 @@ def site(writes=200, starts=40):
         cluster = BenchCluster(nodes, voters=voters)
         cluster.warm_up()
         leader, others = [], []
-        for me in cluster.proposers(writes):
-            times_ms = leader if me == cluster.world.leader() else others
-            asked = cluster.write(me)
+        for node_id in cluster.proposers(writes):
+            times_ms = leader if node_id == cluster.world.leader() else others
+            asked = cluster.write(node_id)
             times_ms.append(asked.took_ms)
             cluster.world.run(cluster.world.random.randrange(100))
         row = {"voters": voters, "nodes": nodes, "first_leader": round(max(first_ms))}

@@ -41,8 +41,8 @@ class BenchCluster:
             voters=voters,
         )
         world.air.use("radio")
-        for me in slow:
-            world.nodes[me].rate = FAR
+        for node_id in slow:
+            world.nodes[node_id].rate = FAR
         self._place_nodes(nodes)
         if loss:
             world.lose(loss)
@@ -57,10 +57,10 @@ class BenchCluster:
         self.settled()
 
     def _place_nodes(self, nodes):
-        for me in self.world.nodes:
-            angle = 2 * pi * me / nodes
+        for node_id in self.world.nodes:
+            angle = 2 * pi * node_id / nodes
             x, y = _RADIUS_M * cos(angle), _RADIUS_M * sin(angle)
-            self.world.place(me, round(x, 1), round(y, 1))
+            self.world.place(node_id, round(x, 1), round(y, 1))
 
     def _members(self):
         leader = self.world.leader()
@@ -117,21 +117,21 @@ class BenchCluster:
     def warm_up(self):
         """Make each node write once, which opens its session: so later writes cost only
         themselves."""
-        for me in self.world.nodes:
-            self.write(me)
+        for node_id in self.world.nodes:
+            self.write(node_id)
 
     def fill(self, strings):
         """Write this many strings of 128 bytes to the store."""
         for number in range(strings):
             self.write(self.world.leader(), set_command("text %d" % number, "x" * STRING_MAX_BYTES))
 
-    def write(self, me, command=None):
-        """Propose `command`, or else some change, at node `me`, until it is committed. Returns the
-        Proposal."""
+    def write(self, node_id, command=None):
+        """Propose `command`, or else some change, at node `node_id`, until it is committed. Returns
+        the Proposal."""
         while True:
             self._written += 1
             usual = set_command(self._written % 5, self._written)
-            asked = self.world.propose(me, command or usual)
+            asked = self.world.propose(node_id, command or usual)
             self.wait(lambda asked=asked: asked.code is not None)
             if asked.code == COMMITTED:
                 return asked
@@ -144,8 +144,8 @@ class BenchCluster:
         nodes = list(self.world.nodes)
         for number in range(int(rate * seconds)):
             self._written += 1
-            me = nodes[number % len(nodes)]
-            asked.append(self.world.propose(me, set_command(self._written % 5, self._written)))
+            node_id = nodes[number % len(nodes)]
+            asked.append(self.world.propose(node_id, set_command(self._written % 5, self._written)))
             self.world.run(1000 / rate)
         return asked
 
@@ -154,7 +154,7 @@ class BenchCluster:
         followers = 0
         for number in range(count):
             leader = self.world.leader()
-            others = [me for me in self.world.nodes if me != leader]
+            others = [node_id for node_id in self.world.nodes if node_id != leader]
             if number % 2 == 0 or not others:
                 yield leader or others[0]
             else:

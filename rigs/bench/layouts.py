@@ -11,9 +11,9 @@ _WEAK = 0.7  # share of frames that are lost if they come from a node with a wea
 
 
 def _weak(world):
-    for me in (4, 5):
+    for node_id in (4, 5):
         for other in world.nodes.values():
-            world.air.set_loss(_WEAK, world.nodes[me].mac, other.mac)
+            world.air.set_loss(_WEAK, world.nodes[node_id].mac, other.mac)
 
 
 LAYOUTS = {

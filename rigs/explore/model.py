@@ -73,10 +73,11 @@ class StateSpace:
 
     def __init__(self, budget):
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
-        first = Configuration([(me, 1, VOTER, 0) for me in NODES])
+        first = Configuration([(node_id, 1, VOTER, 0) for node_id in NODES])
         settings = Settings(snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20)
         self.cores = {
-            me: Raft(me, 1, first, KeyValueStore(), settings, lambda n: 0) for me in NODES
+            node_id: Raft(node_id, 1, first, KeyValueStore(), settings, lambda n: 0)
+            for node_id in NODES
         }
         for core in self.cores.values():
             core.start(-_LONG)
@@ -99,24 +100,26 @@ class StateSpace:
         nodes, frames, spent, leaders, _ = state
         left = [kind for kind, most, n in zip(KINDS, self.budget, spent, strict=True) if n < most]
         found = []
-        blank = [me for me in NODES if nodes[me - 1] == _BLANK_NODE]
+        blank = [node_id for node_id in NODES if nodes[node_id - 1] == _BLANK_NODE]
         for at, frame in enumerate(frames):
             if at and frames[at - 1] == frame:
                 continue
-            me, content = frame
-            if me in blank and any((other, content) in frames for other in blank if other < me):
+            node_id, content = frame
+            if node_id in blank and any(
+                (other, content) in frames for other in blank if other < node_id
+            ):
                 continue  # new nodes are all alike: it is enough to try one of them
             found.append(("deliver", frame))
             if "duplicate" in left:
                 found.append(("duplicate", frame))
-        for me in NODES:
-            if me in blank[1:]:
+        for node_id in NODES:
+            if node_id in blank[1:]:
                 continue
-            leads = nodes[me - 1][0][2] == LEADER
+            leads = nodes[node_id - 1][0][2] == LEADER
             kinds = ["propose", "beat", "lose_quorum"] if leads else ["timeout"]
-            if me not in blank:
+            if node_id not in blank:
                 kinds.append("crash")
-            found += [(kind, me) for kind in kinds if kind in left]
+            found += [(kind, node_id) for kind in kinds if kind in left]
         return found
 
     def successors(self, state, action):
@@ -129,28 +132,28 @@ class StateSpace:
         self._cuts = []
         if kind in KINDS:
             spent = self._spend(spent, kind)
-        me = action[1]
+        node_id = action[1]
         if kind in ("deliver", "duplicate"):
-            me = action[1][0]
+            node_id = action[1][0]
             if kind == "deliver":
                 frames.remove(action[1])
-        before, self._durable = nodes[me - 1]
+        before, self._durable = nodes[node_id - 1]
         past = (leaders, committed)
         if kind == "crash":
-            packed = self._restarted(me, self._durable)
-            return [("", self._state(nodes, me, packed, frames, [], spent, past, None))]
-        core = self.cores[me]
+            packed = self._restarted(node_id, self._durable)
+            return [("", self._state(nodes, node_id, packed, frames, [], spent, past, None))]
+        core = self.cores[node_id]
         unpack(core, before, self._durable)
         self._act(core, kind, action, spent)
         self._duties(core)
-        after = self._state(nodes, me, pack(core), frames, self._sent, spent, past, before)
+        after = self._state(nodes, node_id, pack(core), frames, self._sent, spent, past, before)
         found = [("", after)]
         if spent[CRASH] < self.budget[CRASH]:
             spent = self._spend(spent, "crash")
             for how, durable, sent in self._cuts:
                 self._durable = durable
-                packed = self._restarted(me, durable)
-                cut = self._state(nodes, me, packed, frames, sent, spent, past, None)
+                packed = self._restarted(node_id, durable)
+                cut = self._state(nodes, node_id, packed, frames, sent, spent, past, None)
                 found.append((how, cut))
         return found
 
@@ -158,13 +161,13 @@ class StateSpace:
         """Check that each leader brings each node up to date that answers it, if no frame is lost
         from now on. Raises Broken, AssertionError."""
         nodes = state[0]
-        for me, leader in enumerate(nodes, 1):
+        for node_id, leader in enumerate(nodes, 1):
             for other, follower in enumerate(nodes, 1):
-                follows = other != me and follower[0][0] <= leader[0][0]  # has no higher term
+                follows = other != node_id and follower[0][0] <= leader[0][0]  # has no higher term
                 if leader[0][2] == LEADER and follows:
                     pair = hash((leader, follower))
                     if pair not in self._brought_up:
-                        self._bring_up(self.cores[me], self.cores[other], leader, follower)
+                        self._bring_up(self.cores[node_id], self.cores[other], leader, follower)
                         self._brought_up.add(pair)
 
     def _bring_up(self, leader, follower, *states):
@@ -260,9 +263,9 @@ class StateSpace:
 
         return send
 
-    def _restarted(self, me, durable):
+    def _restarted(self, node_id, durable):
         """Node `id` after a power cut, as `pack` returns it."""
-        core = self.cores[me]
+        core = self.cores[node_id]
         unpack(core, _BLANK, durable)
         return pack(core)
 
@@ -270,13 +273,13 @@ class StateSpace:
         at = KINDS.index(kind)
         return spent[:at] + (spent[at] + 1,) + spent[at + 1 :]
 
-    def _state(self, nodes, me, packed, frames, sent, spent, past, before):
-        nodes = nodes[: me - 1] + ((packed, self._durable),) + nodes[me:]
+    def _state(self, nodes, node_id, packed, frames, sent, spent, past, before):
+        nodes = nodes[: node_id - 1] + ((packed, self._durable),) + nodes[node_id:]
         new = [frame for frame in sent if frame not in frames]
         space = max(0, FRAMES_MAX - len(new))
         frames = tuple(sorted(frames[max(0, len(frames) - space) :] + new))[:FRAMES_MAX]
         if packed != before:
-            past = self._checker.step(nodes, me, before, *past)
+            past = self._checker.step(nodes, node_id, before, *past)
         return nodes, frames, spent, *past
 
 
@@ -351,7 +354,7 @@ class _StepChecker(SafetyChecks):
         self._cores = cores
         self._nodes: tuple = ()
 
-    def step(self, nodes, me, before, leaders, committed):
+    def step(self, nodes, node_id, before, leaders, committed):
         """Check node `id`, one of `nodes`, after a step or a restart (then `before` is None).
         Returns the new `leaders` and `committed`. Raises Broken."""
         self._nodes = nodes
@@ -360,12 +363,12 @@ class _StepChecker(SafetyChecks):
         self.committed_in = [term for _, term in committed]
         self.entries = {}
         for other in NODES:
-            if other != me:
+            if other != node_id:
                 self.entries.update(_numbered(nodes[other - 1][0][6]))
         seen = Seen()
         if before is not None:
             seen = Seen(before[0], before[2], before[4], before[6])
-        self.check_step(me, self._cores[me], seen, nodes[me - 1][1][0])
+        self.check_step(node_id, self._cores[node_id], seen, nodes[node_id - 1][1][0])
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))
         if len(self.committed) > len(committed):
@@ -376,14 +379,14 @@ class _StepChecker(SafetyChecks):
         raise Broken("%s: %s" % (name, what % facts))
 
     def holders(self, index, term):
-        logs = [(identity(me, 1), self._nodes[me - 1][1][2]) for me in NODES]
+        logs = [(identity(node_id, 1), self._nodes[node_id - 1][1][2]) for node_id in NODES]
         return [who for who, log in logs if len(log) >= index and log[index - 1][0] == term]
 
     def others(self):
-        for me, (packed, durable) in enumerate(self._nodes, 1):
+        for node_id, (packed, durable) in enumerate(self._nodes, 1):
             if packed[2] == LEADER:
-                unpack(self._cores[me], packed, durable)
-                yield me, self._cores[me]
+                unpack(self._cores[node_id], packed, durable)
+                yield node_id, self._cores[node_id]
 
 
 @cache

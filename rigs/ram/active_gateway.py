@@ -42,7 +42,7 @@ class StubBroker:
 
 now_ms = 0
 store = KeyValueStore()
-members = Configuration([(me, 1, VOTER, me) for me in range(1, _NODES + 1)])
+members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, _NODES + 1)])
 raft = Raft(1, 1, members, store, Settings(), lambda n: 0)
 replica = Replica(raft, store, lambda: now_ms, lambda: None)
 neighbours = Neighbours()

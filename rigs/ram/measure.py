@@ -69,7 +69,9 @@ def measure(on_progress: Callable[[str], None] = print) -> dict:
     nodes = {}
     for name, profile in PROFILES.items():
         simulation = Simulation(profile)
-        nodes[name] = [Replayed(simulation, me, trace) for me, trace in simulation.traces.items()]
+        nodes[name] = [
+            Replayed(simulation, node_id, trace) for node_id, trace in simulation.traces.items()
+        ]
         for node, whose in zip(nodes[name], ("leader", "follower"), strict=True):
             on_progress("%s, %s: %s" % (name, whose, node))
     basic, full = nodes["basic"], nodes["full"]
@@ -112,12 +114,12 @@ class Simulation:
         self.writes = writes
         self._written = 0
         self.world = world = World(_SEED, NODES)
-        self._traces = {me: TraceRecorder(node) for me, node in world.nodes.items()}
+        self._traces = {node_id: TraceRecorder(node) for node_id, node in world.nodes.items()}
         self._wait(lambda: world.leader() and world.checks.all_equal())
         leader = world.leader()
         assert leader is not None
-        follower = next(me for me in world.nodes if me != leader)
-        self.traces = {me: self._traces[me] for me in (leader, follower)}
+        follower = next(node_id for node_id in world.nodes if node_id != leader)
+        self.traces = {node_id: self._traces[node_id] for node_id in (leader, follower)}
         self._write(follower)  # this opens its session
         world.run(2000)  # until nodes have made the key for messages on other channels
         self._phase("idle")
@@ -136,7 +138,7 @@ class Simulation:
             self._write(leader)
         self._wait(world.checks.all_equal)
         self._phase("snapshot")
-        others = [me for me in world.nodes if me != follower]
+        others = [node_id for node_id in world.nodes if node_id != follower]
         world.partition([[follower], others])
         for _ in range(2 * (settings.snapshot_entries + settings.keep_entries)):
             self._write(leader)
@@ -154,13 +156,13 @@ class Simulation:
         self._wait(lambda: all(len(b.raft.sessions.ids()) == SESSIONS_MAX for b in world.alive()))
         world.repair()
         for _ in range(CAPACITY):
-            for me in world.nodes:
-                self._write(me)
+            for node_id in world.nodes:
+                self._write(node_id)
         self._wait(world.checks.all_equal)
 
-    def _write(self, me):
+    def _write(self, node_id):
         self._written += 1
-        self.world.propose(me, self.profile.command(self._written))
+        self.world.propose(node_id, self.profile.command(self._written))
 
     def _phase(self, name):
         for trace in self._traces.values():
@@ -171,15 +173,15 @@ class Simulation:
 
 
 class Replayed:
-    """Runs board `me` of a `simulation` again in the official MicroPython, with its `trace`.
+    """Runs board `node_id` of a `simulation` again in the official MicroPython, with its `trace`.
     Results, in bytes: `modules` ({name: bytes}) and `code`, their sum; `heap`: the most that is in
     use between two turns; `peak`: the same with the garbage of a turn; `idle` and `tags`: garbage
     for each heartbeat, without its signature and for it; `write`: garbage for each write at this
     node. Raises ProgramError."""
 
-    def __init__(self, simulation, me, trace):
-        node = simulation.world.nodes[me]
-        files = {"config.json": json.dumps(simulation.world.config_of(me))}
+    def __init__(self, simulation, node_id, trace):
+        node = simulation.world.nodes[node_id]
+        files = {"config.json": json.dumps(simulation.world.config_of(node_id))}
         if simulation.profile.app:
             files["app.py"] = simulation.profile.app
         lines = [{"mac": node.mac.hex(), "files": files}, *trace.lines]

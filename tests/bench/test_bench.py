@@ -109,15 +109,15 @@ def test_a_node_gets_each_chunk_of_a_snapshot_once():
     """A snapshot of 4 KB is sent with as many frames as it has chunks."""
     cluster = BenchCluster(5)
     cluster.fill(30)
-    off = [me for me in cluster.world.nodes if me != cluster.world.leader()][:2]
-    for me in off:
-        cluster.world.crash(me)
+    off = [node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()][:2]
+    for node_id in off:
+        cluster.world.crash(node_id)
     for _ in range(100):
         cluster.write(cluster.world.leader())
     kinds = []
     cluster.world.add_listener(lambda frame: kinds.append((frame[1], len(frame) > 100)))
-    for me in off:
-        cluster.world.restart(me)
+    for node_id in off:
+        cluster.world.restart(node_id)
     cluster.settled()
     leader = cluster.world.nodes[cluster.world.leader()].raft
     chunks = len(off) * -(-len(leader.snapshot.data) // FREE_IN_SNAPSHOT)

@@ -15,8 +15,8 @@ def simulation():
 
 def test_a_node_does_the_same_in_the_simulator_and_in_the_official_micropython(simulation):
     """`Replayed` raises if it does not."""
-    me, trace = next(iter(simulation.traces.items()))
-    replayed = measure.Replayed(simulation, me, trace)
+    node_id, trace = next(iter(simulation.traces.items()))
+    replayed = measure.Replayed(simulation, node_id, trace)
     assert replayed.peak > replayed.heap > replayed.code > 10_000
     assert replayed.modules["raft.core"] > 1000 and "firmware.cluster" in replayed.modules
 
@@ -28,7 +28,7 @@ def test_the_connection_to_a_broker_leaves_space_for_apps():
 
 
 def test_a_node_that_does_something_else_is_noticed(simulation):
-    me, trace = next(iter(simulation.traces.items()))
+    node_id, trace = next(iter(simulation.traces.items()))
     trace.lines[-1]["sent"] += 1
     with pytest.raises(ProgramError, match="something else than in the simulator"):
-        measure.Replayed(simulation, me, trace)
+        measure.Replayed(simulation, node_id, trace)

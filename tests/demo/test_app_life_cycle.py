@@ -214,7 +214,7 @@ def test_voters_stay_awake_with_the_sleeper_example_and_say_why():
     world.join(LEARNER)
     world.run(5000)
     assert [node.id for node in world.alive()] == [1, 2, 3] and boots(world)[:3] == [1, 1, 1]
-    assert sorted(me for me, text in said if "is a voter" in text) == [1, 2, 3]
+    assert sorted(node_id for node_id, text in said if "is a voter" in text) == [1, 2, 3]
     assert (LEARNER, "set-point 0") in said
 
 

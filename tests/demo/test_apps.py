@@ -20,8 +20,8 @@ def runs(source, nodes=1):
 def shown(world, kind="lamp", what="level"):
     """{node: the state of its first part of this kind}, for all nodes with power."""
     return {
-        me: next((part[what] for part in parts if part["kind"] == kind), None)
-        for me, parts in world.parts().items()
+        node_id: next((part[what] for part in parts if part["kind"] == kind), None)
+        for node_id, parts in world.parts().items()
         if parts is not None
     }
 
@@ -39,7 +39,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
     world.kill(leader)
     assert world.run_until_true(world.leader, LEADER_MS) != leader
     world.run(1000)
-    assert shown(world) == {me: 1 for me in (1, 2, 3) if me != leader}
+    assert shown(world) == {node_id: 1 for node_id in (1, 2, 3) if node_id != leader}
     world.start(leader)
     world.run(2000)
     assert shown(world) == {1: 1, 2: 1, 3: 1}
@@ -194,5 +194,5 @@ def test_examples_run(name, kinds):
         for _ in range(20):
             world.run(100)
             hz, level = shown(world, what="hz"), shown(world)
-            heard |= {(me, hz[me]) for me in hz if level[me]}
-        assert heard == {(me, tone) for me in (1, 2, 3) for tone in (660, 523)}
+            heard |= {(node_id, hz[node_id]) for node_id in hz if level[node_id]}
+        assert heard == {(node_id, tone) for node_id in (1, 2, 3) for tone in (660, 523)}

@@ -54,9 +54,9 @@ def holding(values, store=None):
     return store
 
 
-def name(me):
-    """The identity of node `me`, in its first life."""
-    return identity(me, 1)
+def name(node_id):
+    """The identity of node `node_id`, in its first life."""
+    return identity(node_id, 1)
 
 
 def make_message(type, src, term=0, **fields):
@@ -71,28 +71,28 @@ def make_message(type, src, term=0, **fields):
 
 
 def voters_of(ids):
-    return Configuration([(me, 1, VOTER, me) for me in ids])
+    return Configuration([(node_id, 1, VOTER, node_id) for node_id in ids])
 
 
 class Member:
     """One core, and what is durable of it."""
 
-    def __init__(self, me, voters, durable=None, settings=None):
+    def __init__(self, node_id, voters, durable=None, settings=None):
         self.durable = durable or {"term": 0, "vote": 0, "entries": [], "snapshot": None}
         self.raft = Raft(
-            me,
+            node_id,
             1,
             voters_of(voters),
             KeyValueStore(),
             settings or Settings(),
-            lambda n: (37 * me) % n,
+            lambda n: (37 * node_id) % n,
             1,
         )
         kept = self.durable
         self.raft.restore(kept["term"], kept["vote"], kept["entries"], kept["snapshot"])
         self.proposals = Proposals(self.raft)
         self.reads = ReadQueue(self.raft)
-        self.codec = Codec(1, SecretRing(SECRET), me, 1, 1)
+        self.codec = Codec(1, SecretRing(SECRET), node_id, 1, 1)
         self.applied = []
 
     def save(self):
@@ -124,44 +124,44 @@ class Network:
         self.ears = Codec(1, SecretRing(SECRET), 0, 1, 1)
         self.cut = set()  # (src, dst) pairs over which nothing passes
         self.told = []  # (request, code, index) of each RESULT
-        for me in self.voters:
-            self._start_member(me, None)
+        for node_id in self.voters:
+            self._start_member(node_id, None)
 
-    def _start_member(self, me, durable):
-        first = self.first if me in self.first else []
-        self.members[me] = Member(me, first, durable, self.settings)
-        self.members[me].raft.start(self.now_ms)
+    def _start_member(self, node_id, durable):
+        first = self.first if node_id in self.first else []
+        self.members[node_id] = Member(node_id, first, durable, self.settings)
+        self.members[node_id].raft.start(self.now_ms)
 
-    def __getitem__(self, me):
-        return self.members[me].raft
+    def __getitem__(self, node_id):
+        return self.members[node_id].raft
 
-    def crash(self, me):
+    def crash(self, node_id):
         """Power cut and restart: only what is durable comes back."""
-        self._start_member(me, self.members[me].durable)
+        self._start_member(node_id, self.members[node_id].durable)
 
-    def answer(self, me):
-        """What `me` owes, it says now."""
-        ack_state = self[me].ack_state
+    def answer(self, node_id):
+        """What `node_id` owes, it says now."""
+        ack_state = self[node_id].ack_state
         if ack_state.due_ms is not None or ack_state.wait_ms is not None:
             ack_state.wait_ms = 0
-            reply_if_due(self[me])
+            reply_if_due(self[node_id])
 
-    def flush(self, me):
+    def flush(self, node_id):
         """The driver's duties for one member, in their order."""
-        member = self.members[me]
+        member = self.members[node_id]
         if member.raft.ack_state.vote or not self.in_turn:
-            self.answer(me)
+            self.answer(node_id)
         applied_index = None
         while applied_index != member.raft.applied_index:
             applied_index = member.raft.applied_index
-            self._work(me, member)
+            self._work(node_id, member)
 
-    def _work(self, me, member):
+    def _work(self, node_id, member):
         member.proposals.tick()
         member.reads.tick()
         if member.raft.ready() is not None:
             member.save()
-        member.raft.send(lambda m: self._put(me, m))
+        member.raft.send(lambda m: self._put(node_id, m))
 
         def applied(index, entry, result):
             member.applied.append((index, entry[0]))
@@ -169,7 +169,7 @@ class Network:
 
         member.raft.apply(applied)
         member.reads.tick()
-        member.raft.send(lambda m: self._put(me, m))
+        member.raft.send(lambda m: self._put(node_id, m))
 
     def _put(self, src, message):
         buf = bytearray(FRAME_MAX)
@@ -216,43 +216,43 @@ class Network:
     def wait(self, ms):
         """Let `ms` pass for all, who do nothing yet."""
         self.now_ms += ms
-        for me in self.voters:
-            self[me].now_ms = self.now_ms
+        for node_id in self.voters:
+            self[node_id].now_ms = self.now_ms
 
     def tick(self, ms, only=None):
         """Let `ms` pass for all, or for `only` these; what they say is not delivered yet."""
         self.now_ms += ms
-        for me in self.voters:
-            if only is None or me in only:
-                self[me].tick(self.now_ms)
-                self.flush(me)
+        for node_id in self.voters:
+            if only is None or node_id in only:
+                self[node_id].tick(self.now_ms)
+                self.flush(node_id)
 
-    def elect(self, me):
-        """Make `me` the leader of a new term: by now nobody hears the old one any more."""
+    def elect(self, node_id):
+        """Make `node_id` the leader of a new term: by now nobody hears the old one any more."""
         self.now_ms += LONG_MS
-        self[me].election_at_ms = self.now_ms
-        self.tick(0, [me])
+        self[node_id].election_at_ms = self.now_ms
+        self.tick(0, [node_id])
         self.settle()
-        self.tick(0, [me])  # a lone voter leads in the step behind the write of its vote
-        assert self[me].role == LEADER, "no majority for %d" % me
-        self.replicate(me)
+        self.tick(0, [node_id])  # a lone voter leads in the step behind the write of its vote
+        assert self[node_id].role == LEADER, "no majority for %d" % node_id
+        self.replicate(node_id)
 
-    def win_election(self, me, *helpers):
-        """Make `me` a leader that has not heard an ack yet; by default, everybody helps."""
+    def win_election(self, node_id, *helpers):
+        """Make `node_id` a leader that has not heard an ack yet; by default, everybody helps."""
         self.now_ms += LONG_MS
-        self[me].election_at_ms = self.now_ms
-        self.tick(0, [me])
-        while self[me].role != LEADER:
+        self[node_id].election_at_ms = self.now_ms
+        self.tick(0, [node_id])
+        while self[node_id].role != LEADER:
             _, dst, frame = self.frames.pop(0)
-            if dst == me or not helpers or dst in helpers:
+            if dst == node_id or not helpers or dst in helpers:
                 self.deliver(dst, frame)
         self.frames.clear()
 
-    def write(self, me, command):
-        """Propose at leader `me`, and let it commit."""
-        index = self[me].propose(command)
-        self.flush(me)
-        self.replicate(me)
+    def write(self, node_id, command):
+        """Propose at leader `node_id`, and let it commit."""
+        index = self[node_id].propose(command)
+        self.flush(node_id)
+        self.replicate(node_id)
         return index
 
     def run_heartbeats(self, leader, rounds=4, ms=50):
@@ -260,23 +260,23 @@ class Network:
         for _ in range(rounds):
             self.now_ms += ms
             self[leader].tick(self.now_ms)
-            for me in self.voters:
-                self[me].now_ms = self.now_ms
-                self.flush(me)
+            for node_id in self.voters:
+                self[node_id].now_ms = self.now_ms
+                self.flush(node_id)
             self.settle()
 
     def isolate(self, *nodes):
         """Nothing passes between `nodes` and the others."""
-        side = {me: me in nodes for me in self.voters}
+        side = {node_id: node_id in nodes for node_id in self.voters}
         self.cut = {(a, b) for a in side for b in side if side[a] != side[b]}
 
-    def join(self, leader, me):
-        """Node `me` is switched on, and `leader` takes it in as a learner."""
-        self.voters.append(me)
-        self._start_member(me, None)
-        change(self[leader], me, 1, LEARNER, me)
+    def join(self, leader, node_id):
+        """Node `node_id` is switched on, and `leader` takes it in as a learner."""
+        self.voters.append(node_id)
+        self._start_member(node_id, None)
+        change(self[leader], node_id, 1, LEARNER, node_id)
         self.run_heartbeats(leader)
-        assert self[me].configuration.contains(name(me))
+        assert self[node_id].configuration.contains(name(node_id))
 
     def change_role(self, leader, member, role):
         """The leader is told to, and all hear of it."""
@@ -285,15 +285,15 @@ class Network:
         self.replicate(leader)
         return index
 
-    def replicate(self, me):
-        """Let leader `me` send its news, hear of it, and send that the news is committed."""
+    def replicate(self, node_id):
+        """Let leader `node_id` send its news, hear of it, and send that the news is committed."""
         for _ in range(3):
-            self[me].heartbeat_at_ms = self.now_ms
-            self.tick(0, [me])
+            self[node_id].heartbeat_at_ms = self.now_ms
+            self.tick(0, [node_id])
             self.settle()
 
-    def entries(self, me):
-        log = self[me].log
+    def entries(self, node_id):
+        log = self[node_id].log
         return [log.entry(i) for i in range(log.base_index + 1, log.last_index + 1)]
 
 

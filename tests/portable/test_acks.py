@@ -41,10 +41,10 @@ def follower(nodes=5, entries=1, durable_index=1, ack_mask=0):
     return network, network[5]
 
 
-def hear(network, message, me=5):
-    network[me].step(message, network.now_ms)
-    network.flush(me)
-    network.tick(0, [me])  # turns are counted from the write
+def hear(network, message, node_id=5):
+    network[node_id].step(message, network.now_ms)
+    network.flush(node_id)
+    network.tick(0, [node_id])  # turns are counted from the write
 
 
 def sent(network, kind=ACK):
@@ -84,7 +84,7 @@ def test_a_majority_that_is_overheard_commits():
 def learner():
     """The same node as a learner, which has heard nothing yet."""
     network = Network(5, in_turn=True)
-    members = [(me, 1, VOTER if me < 5 else LEARNER, 0) for me in network.voters]
+    members = [(node_id, 1, VOTER if node_id < 5 else LEARNER, 0) for node_id in network.voters]
     network[5].configuration = Configuration(members)
     return network
 
@@ -195,20 +195,20 @@ def test_by_the_configuration_in_the_equal_part_only():
 SLOT_MS = Settings().slot_ms
 
 
-def pass_ms(network, ms, me=5):
-    network.tick(ms, [me])
+def pass_ms(network, ms, node_id=5):
+    network.tick(ms, [node_id])
 
 
 def test_who_is_asked_first_answers_at_once_and_the_next_a_slot_later():
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
-        for me, turn in turns.items():
+        for node_id, turn in turns.items():
             network = Network(5, in_turn=True)
-            hear(network, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), me)
+            hear(network, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), node_id)
             for _ in range(turn):
                 assert sent(network) == []
-                pass_ms(network, SLOT_MS, me)
+                pass_ms(network, SLOT_MS, node_id)
             answer = sent(network)[0]
-            assert (answer.src, answer.index, answer.acked_seq) == (me, 1, seq)
+            assert (answer.src, answer.index, answer.acked_seq) == (node_id, 1, seq)
             assert answer.flags & SUCCESS
 
 
@@ -260,11 +260,11 @@ def beat(network):
     return said
 
 
-def sent_to(network, me):
-    """The AppendEntries that are on their way to node `me`."""
+def sent_to(network, node_id):
+    """The AppendEntries that are on their way to node `node_id`."""
     said = []
     for _, dst, frame in network.frames:
-        if dst == me and frame[1] == APPEND:
+        if dst == node_id and frame[1] == APPEND:
             said.append(network.read(frame))
     return said
 
@@ -393,8 +393,12 @@ def test_several_that_lack_the_same_get_it_with_one_frame():
     assert (frame.dst, frame.prev_index, frame.ack_mask) == (EVERYONE, 1, 0b01000)
     for _ in range(2):
         beat(network)
-    for me in (4, 5):
-        assert network[me].log.last_index == network[1].log.last_index == network[me].commit_index
+    for node_id in (4, 5):
+        assert (
+            network[node_id].log.last_index
+            == network[1].log.last_index
+            == network[node_id].commit_index
+        )
 
 
 def test_nothing_new_while_a_majority_lacks_what_was_sent():

@@ -21,15 +21,16 @@ def alone(network):
     """There was no leader for longer than ordinary elections take."""
     network.frames[:] = []
     network.wait(3 * LONG_MS)
-    for me in network.voters:
-        network[me].become_follower(network[me].term, NOBODY)
-        network[me].leader_contact_ms = network.now_ms - 3 * LONG_MS
+    for node_id in network.voters:
+        network[node_id].become_follower(network[node_id].term, NOBODY)
+        network[node_id].leader_contact_ms = network.now_ms - 3 * LONG_MS
 
 
-def stands(network, me, *at):
-    """Node `me` asks for pre-votes, which `at` hear; returns the CATCH_UP frames they answer."""
-    network[me].election_at_ms = network.now_ms
-    network.tick(0, [me])
+def stands(network, node_id, *at):
+    """Node `node_id` asks for pre-votes, which `at` hear; returns the CATCH_UP frames they
+    answer."""
+    network[node_id].election_at_ms = network.now_ms
+    network.tick(0, [node_id])
     asked, network.frames[:] = list(network.frames), []
     for _, dst, frame in asked:
         if frame[1] == VOTE_REQUEST and dst in at:

@@ -18,13 +18,13 @@ class Nodes:
         self.testbed = running()
         self.errors = []
         self.seen = {
-            me: Cluster(node.driver.replica, self.errors.append)
-            for me, node in self.testbed.nodes.items()
+            node_id: Cluster(node.driver.replica, self.errors.append)
+            for node_id, node in self.testbed.nodes.items()
         }
         self.run(CALL_MS)
 
-    def __getitem__(self, me):
-        return self.seen[me]
+    def __getitem__(self, node_id):
+        return self.seen[node_id]
 
     def run(self, ms):
         for _ in range(ms):
@@ -40,10 +40,10 @@ class Nodes:
         }
 
     def leader(self):
-        return [me for me in self.seen if self[me].is_leader][0]
+        return [node_id for node_id in self.seen if self[node_id].is_leader][0]
 
     def follower(self):
-        return [me for me in self.seen if not self[me].is_leader][0]
+        return [node_id for node_id in self.seen if not self[node_id].is_leader][0]
 
     def do(self, coroutine, ms=400, until_done=False):
         """The result of `coroutine`, which must end within `ms`. The nodes run for all of that
@@ -74,8 +74,8 @@ class Nodes:
 
 def test_changes_from_any_node_and_their_results():
     nodes = Nodes()
-    for me, number in ((nodes.leader(), 1), (nodes.follower(), 2)):
-        result = nodes.do(nodes[me].set(number, 30 + number))
+    for node_id, number in ((nodes.leader(), 1), (nodes.follower(), 2)):
+        result = nodes.do(nodes[node_id].set(number, 30 + number))
         assert result and result.code == COMMITTED and result.value == 30 + number
         assert not result.is_indeterminate and result.index > 0
     assert nodes.do(nodes[1].add(1, 4)).value == 35
@@ -85,17 +85,19 @@ def test_changes_from_any_node_and_their_results():
     assert repr(result) == "<rejected: the key holds another value>"
     assert nodes.do(nodes[1].add("lamp", 1)).value == 1
     assert nodes.do(nodes[2].delete("lamp")).value is None
-    assert [nodes[me].leader for me in (1, 2, 3)] == [nodes.leader()] * 3
+    assert [nodes[node_id].leader for node_id in (1, 2, 3)] == [nodes.leader()] * 3
     assert nodes[1].members == [(1, True), (2, True), (3, True)] and nodes[1].term > 0
 
 
 def test_reads_at_each_level():
     nodes = Nodes()
     nodes.do(nodes[1].set(2, 34))
-    for me in (1, 2, 3):
-        assert nodes.do(nodes[me].get(2)) == nodes.do(nodes[me].get(2, LEASE)) == 34
-        assert nodes.do(nodes[me].get(2, STALE)) == 34
-        assert nodes.do(nodes[me].get("lamp")) is None is nodes.do(nodes[me].get(9, STALE))
+    for node_id in (1, 2, 3):
+        assert nodes.do(nodes[node_id].get(2)) == nodes.do(nodes[node_id].get(2, LEASE)) == 34
+        assert nodes.do(nodes[node_id].get(2, STALE)) == 34
+        assert (
+            nodes.do(nodes[node_id].get("lamp")) is None is nodes.do(nodes[node_id].get(9, STALE))
+        )
 
 
 def test_an_impossible_key_or_value_is_explained():
@@ -112,20 +114,22 @@ def test_an_impossible_key_or_value_is_explained():
 
 def test_without_a_majority_the_result_is_indeterminate():
     nodes = Nodes()
-    me = nodes.leader()
-    assert nodes.do(nodes[me].set(2, 34))
-    nodes.isolate(*[other for other in (1, 2, 3) if other != me])
-    result = nodes.do(nodes[me].set(2, 35), 3500)
+    node_id = nodes.leader()
+    assert nodes.do(nodes[node_id].set(2, 34))
+    nodes.isolate(*[other for other in (1, 2, 3) if other != node_id])
+    result = nodes.do(nodes[node_id].set(2, 35), 3500)
     assert not result and result.code == INDETERMINATE and result.is_indeterminate
-    assert "no leader" in str(raises(NoLeader, nodes.do, nodes[me].get(2), 3500))
-    assert nodes.do(nodes[me].get(2, STALE), 20) == 34
+    assert "no leader" in str(raises(NoLeader, nodes.do, nodes[node_id].get(2), 3500))
+    assert nodes.do(nodes[node_id].get(2, STALE), 20) == 34
 
 
 def test_callbacks_get_changes_and_new_leaders():
     nodes = Nodes()
     told = []
-    for me in (1, 2, 3):
-        nodes[me].on_change(lambda key, value, me=me: told.append((me, key, value)))
+    for node_id in (1, 2, 3):
+        nodes[node_id].on_change(
+            lambda key, value, node_id=node_id: told.append((node_id, key, value))
+        )
     nodes.do(nodes[2].set(3, 7))
     nodes.do(nodes[2].set(3, 7))
     assert sorted(told) == [(1, 3, 7), (2, 3, 7), (3, 3, 7)]
@@ -166,7 +170,7 @@ def test_a_node_that_hears_only_a_lonely_leader_learns_it_in_time():
     """The leader must notice first that it is alone, and then the node that the leader is gone."""
     nodes = Nodes()
     leader, gone = nodes.leader(), nodes.follower()
-    other = [me for me in (1, 2, 3) if me not in (leader, gone)][0]
+    other = [node_id for node_id in (1, 2, 3) if node_id not in (leader, gone)][0]
     nodes.isolate(gone)
     nodes.run(500)
     lost = []

@@ -48,55 +48,57 @@ def finish(nodes, coroutine):
     return result
 
 
-def rejection(nodes, me, name, *arguments):
-    """The exception that the app on node `me` gets from this call."""
-    error = finish(nodes, use(nodes[me], name, arguments))
+def rejection(nodes, node_id, name, *arguments):
+    """The exception that the app on node `node_id` gets from this call."""
+    error = finish(nodes, use(nodes[node_id], name, arguments))
     assert isinstance(error, Exception), (name, arguments)
     return error
 
 
 def check_still_commits(nodes):
     """Every node still reads and writes, and none has sent a frame that the others drop."""
-    for me in nodes.seen:
-        nodes[me].forget_callbacks()
-        value = finish(nodes, nodes[me].add("alive", 1)).value
-        assert value and finish(nodes, nodes[me].get("alive")) == value
-        assert not any(nodes.testbed[me].driver.codec.drops.values())
+    for node_id in nodes.seen:
+        nodes[node_id].forget_callbacks()
+        value = finish(nodes, nodes[node_id].add("alive", 1)).value
+        assert value and finish(nodes, nodes[node_id].get("alive")) == value
+        assert not any(nodes.testbed[node_id].driver.codec.drops.values())
 
 
 def test_odd_values_in_any_argument_do_not_reach_the_node():
     nodes = Nodes()
-    for me in (nodes.leader(), nodes.follower()):
+    for node_id in (nodes.leader(), nodes.follower()):
         for name in PUBLIC_NAMES:
             valid = VALID_ARGUMENTS.get(name, ())
-            assert not isinstance(finish(nodes, use(nodes[me], name, valid)), Exception), name
+            assert not isinstance(finish(nodes, use(nodes[node_id], name, valid)), Exception), name
             for position in range(len(valid)):
                 for odd in ODD_VALUES:
                     arguments = valid[:position] + (odd,) + valid[position + 1 :]
-                    finish(nodes, use(nodes[me], name, arguments))
+                    finish(nodes, use(nodes[node_id], name, arguments))
                     nodes.testbed.frames.clear()
             check_still_commits(nodes)
 
 
 def test_get_rejects_everything_but_a_read_level():
     nodes = Nodes()
-    me = nodes.follower()
+    node_id = nodes.follower()
     for odd in ODD_VALUES:
-        assert "get() has no default value" in str(rejection(nodes, me, "get", "title", odd)), odd
+        assert "get() has no default value" in str(
+            rejection(nodes, node_id, "get", "title", odd)
+        ), odd
     for level in (STALE, LINEARIZABLE, LEASE):
-        assert finish(nodes, nodes[me].get(0, level)) == 0
+        assert finish(nodes, nodes[node_id].get(0, level)) == 0
 
 
 def test_propose_rejects_bad_arguments_before_anything_is_sent():
     nodes = Nodes()
-    me = nodes.follower()
+    node_id = nodes.follower()
     command = set_command("key", 1)
     for odd in ("set", 5, [1, 2], None):
-        assert isinstance(rejection(nodes, me, "propose", odd), TypeError), odd
-    assert isinstance(rejection(nodes, me, "propose", bytes(COMMAND_MAX + 1)), ValueError)
-    assert isinstance(rejection(nodes, me, "propose", command, -1), ValueError)
-    assert finish(nodes, nodes[me].get("key")) is None
-    assert finish(nodes, nodes[me].propose(bytearray(command), "key")).value == 1
+        assert isinstance(rejection(nodes, node_id, "propose", odd), TypeError), odd
+    assert isinstance(rejection(nodes, node_id, "propose", bytes(COMMAND_MAX + 1)), ValueError)
+    assert isinstance(rejection(nodes, node_id, "propose", command, -1), ValueError)
+    assert finish(nodes, nodes[node_id].get("key")) is None
+    assert finish(nodes, nodes[node_id].propose(bytearray(command), "key")).value == 1
 
 
 def test_a_callback_that_cannot_be_called_is_rejected_when_it_is_registered():
@@ -109,9 +111,9 @@ def test_a_callback_that_cannot_be_called_is_rejected_when_it_is_registered():
 def test_an_error_of_the_state_machine_in_a_read_is_raised_in_the_app():
     """A custom state machine may accept a key at the call, and raise when the answer is due."""
     nodes = Nodes()
-    me = nodes.follower()
+    node_id = nodes.follower()
     values = []
-    nodes.testbed[me].driver.state_machine.get = lambda key: values.pop()
+    nodes.testbed[node_id].driver.state_machine.get = lambda key: values.pop()
     for call in (("get", 0), ("set", 0, 1)):
         values.append(0)
-        assert isinstance(rejection(nodes, me, *call), IndexError), call
+        assert isinstance(rejection(nodes, node_id, *call), IndexError), call

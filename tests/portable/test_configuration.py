@@ -31,16 +31,16 @@ def test_a_configuration_is_what_was_encoded():
 
 def test_a_majority_is_more_than_half_of_the_voters():
     for voters, majority in ((1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)):
-        members = [(me, 1, VOTER, 0) for me in range(1, voters + 1)]
-        members += [(100 + me, 1, LEARNER, 0) for me in range(9)] + [(200, 1, REMOVED, 0)]
+        members = [(node_id, 1, VOTER, 0) for node_id in range(1, voters + 1)]
+        members += [(100 + node_id, 1, LEARNER, 0) for node_id in range(9)] + [(200, 1, REMOVED, 0)]
         assert Configuration(members).majority == majority
 
 
 def test_what_is_no_configuration_is_rejected():
     """Each malformed form, and the offset where it is wrong."""
 
-    def member(me=2, role=VOTER, incarnation=1, chip=0):
-        return pack("<BBHI", me, role, incarnation, chip)
+    def member(node_id=2, role=VOTER, incarnation=1, chip=0):
+        return pack("<BBHI", node_id, role, incarnation, chip)
 
     bad = [member()[:size] for size in range(2, 8)]
     bad += [member() + member(3)[:size] for size in range(2, 8)]
@@ -76,11 +76,11 @@ def test_a_removed_id_keeps_its_incarnation():
 
 
 def test_more_ids_than_fit_into_one_frame_are_rejected():
-    members = [(me, 1, VOTER, 0) for me in range(1, MEMBERS_MAX + 1)]
+    members = [(node_id, 1, VOTER, 0) for node_id in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
     assert entries.size_of(entry, 0) <= FREE_IN_APPEND
     network = with_leader()
-    others = [(me, 1, REMOVED, 0) for me in range(4, MEMBERS_MAX + 1)]
+    others = [(node_id, 1, REMOVED, 0) for node_id in range(4, MEMBERS_MAX + 1)]
     raft = network[1]
     raft.append_as_leader(
         CONFIGURATION, Configuration(list(raft.configuration.members) + others).encode()

@@ -15,14 +15,14 @@ def lit(*plan):
 
 def test_a_cluster_agrees_on_it():
     network = Network(3)
-    for me in network.voters:
-        network[me].state_machine = network[me].sessions.state_machine = LampPlan()
+    for node_id in network.voters:
+        network[node_id].state_machine = network[node_id].sessions.state_machine = LampPlan()
     network.elect(1)
     network.write(1, set_command(420, 80))
     network.write(1, set_command(1320, 0))
-    for me in network.voters:
-        assert network[me].state_machine.plan == {420: 80, 1320: 0}
-        assert network[me].state_machine.digest() == network[1].state_machine.digest()
+    for node_id in network.voters:
+        assert network[node_id].state_machine.plan == {420: 80, 1320: 0}
+        assert network[node_id].state_machine.digest() == network[1].state_machine.digest()
 
 
 def test_plan_and_forget():

@@ -25,16 +25,16 @@ from tests.portable.network import (
 )
 
 
-def stand(network, me):
-    """Make `me` a candidate of a new term, without pre-votes."""
+def stand(network, node_id):
+    """Make `node_id` a candidate of a new term, without pre-votes."""
     network.now_ms += LONG_MS
-    raft = network[me]
+    raft = network[node_id]
     raft.now_ms = network.now_ms
     raft.become_pre_candidate()
     raft.become_candidate()
     raft.heartbeat_at_ms = network.now_ms
     raft.election_at_ms = network.now_ms + 200
-    network.tick(0, [me])
+    network.tick(0, [node_id])
 
 
 def test_a_follower_campaigns_when_its_timeout_has_passed():
@@ -226,9 +226,9 @@ def test_who_hears_a_leader_helps_nobody_against_it():
     """Thesis 4.2.3: not even the candidate's term counts."""
     network = with_leader()
     request = make_message(VOTE_REQUEST, 3, 9, last_index=99, last_term=9, flags=0)
-    for me in (1, 2):
-        network[me].step(request, network.now_ms + 149)
-        assert network[me].term == 1, me
+    for node_id in (1, 2):
+        network[node_id].step(request, network.now_ms + 149)
+        assert network[node_id].term == 1, node_id
     assert network[1].role == LEADER
     network[2].step(request, network.now_ms + 150)
     assert network[2].term == 9 and network[2].vote == name(3)

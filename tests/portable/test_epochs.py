@@ -25,15 +25,15 @@ def age(testbed, number):
 def test_before_frame_numbers_run_out_a_new_epoch_begins():
     testbed = led()
     leader = testbed.leader().number
-    epochs = {me: testbed[me].driver.codec.epoch for me in testbed.nodes}
-    for me in testbed.nodes:
-        age(testbed, me)
+    epochs = {node_id: testbed[node_id].driver.codec.epoch for node_id in testbed.nodes}
+    for node_id in testbed.nodes:
+        age(testbed, node_id)
     silent_ms = 0
     for _ in range(2000):
         testbed.run(1)
         silent_ms += testbed.leader() is None
-    for me, node in testbed.nodes.items():
-        assert node.driver.codec.epoch == epochs[me] + 1 == node.raft.epoch
+    for node_id, node in testbed.nodes.items():
+        assert node.driver.codec.epoch == epochs[node_id] + 1 == node.raft.epoch
         assert node.driver.codec.seq < 10_000
     assert testbed[leader].raft.role != LEADER, "it has transferred leadership"
     assert silent_ms < 300

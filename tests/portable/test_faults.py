@@ -14,8 +14,8 @@ class FaultyTestbed(Testbed):
         super().__init__(step_ms=1, faults=True)
         self.boot(1, 2, 3)
         self.run(800)
-        for me in self.nodes:
-            self.introduce(me)
+        for node_id in self.nodes:
+            self.introduce(node_id)
 
     def inject(self, dst, what, amount=0, lasts_s=2, members=()):
         """Inject a fault at node `dst`; returns the code of the result."""
@@ -24,11 +24,11 @@ class FaultyTestbed(Testbed):
         return self.client_receives(RESULT)[-1].code
 
 
-def sent(testbed, me, ms):
-    """How many frames node `me` sends within `ms`."""
+def sent(testbed, node_id, ms):
+    """How many frames node `node_id` sends within `ms`."""
     testbed.frames = []
     testbed.run(ms)
-    return len([number for number, _ in testbed.frames if number == me])
+    return len([number for number, _ in testbed.frames if number == node_id])
 
 
 def test_a_mute_leader_is_replaced_and_later_sends_again():
@@ -44,26 +44,26 @@ def test_a_mute_leader_is_replaced_and_later_sends_again():
 
 def test_a_client_can_heal_a_mute_and_deaf_node():
     testbed = FaultyTestbed()
-    me = testbed.leader().number
-    assert testbed.inject(me, MUTE, 100, 600) == ACCEPTED
-    assert testbed.inject(me, DEAFEN, 100, 600) == ACCEPTED
-    testbed.client_sends(POLL, me, 5)
+    node_id = testbed.leader().number
+    assert testbed.inject(node_id, MUTE, 100, 600) == ACCEPTED
+    assert testbed.inject(node_id, DEAFEN, 100, 600) == ACCEPTED
+    testbed.client_sends(POLL, node_id, 5)
     testbed.run(5)
     assert not testbed.client_receives(STATUS)
-    assert testbed.inject(me, HEAL) == ACCEPTED
-    testbed.client_sends(POLL, me, 5)
+    assert testbed.inject(node_id, HEAL) == ACCEPTED
+    testbed.client_sends(POLL, node_id, 5)
     testbed.run(5)
     assert testbed.client_receives(STATUS)
-    usual = sent(testbed, me, 1000)
-    assert testbed.inject(me, MUTE, 30, 600) == ACCEPTED
-    assert 0 < sent(testbed, me, 1000) < usual, "a part of its frames is lost"
+    usual = sent(testbed, node_id, 1000)
+    assert testbed.inject(node_id, MUTE, 30, 600) == ACCEPTED
+    assert 0 < sent(testbed, node_id, 1000) < usual, "a part of its frames is lost"
 
 
 def test_a_node_can_be_deaf_to_some_nodes_only():
     """One direction of one link."""
     testbed = FaultyTestbed()
     leader = testbed.leader().number
-    one, other = [me for me in testbed.nodes if me != leader]
+    one, other = [node_id for node_id in testbed.nodes if node_id != leader]
     assert testbed.inject(one, DEAFEN, 100, 600, (other,)) == ACCEPTED
     testbed.run(1000)
     assert testbed.leader().number == leader
@@ -77,11 +77,11 @@ def test_a_node_can_be_deaf_to_some_nodes_only():
 
 def test_the_short_frames_of_strangers_do_not_harm_a_deaf_node():
     testbed = FaultyTestbed()
-    me = testbed.leader().number
-    assert testbed.inject(me, DEAFEN, 100) == ACCEPTED
-    before = testbed[me].driver.codec.drops["short"]
-    testbed.deliver_to(me, b"o", b"on", b"on and off")
-    assert testbed[me].driver.codec.drops["short"] == before + 3
+    node_id = testbed.leader().number
+    assert testbed.inject(node_id, DEAFEN, 100) == ACCEPTED
+    before = testbed[node_id].driver.codec.drops["short"]
+    testbed.deliver_to(node_id, b"o", b"on", b"on and off")
+    assert testbed[node_id].driver.codec.drops["short"] == before + 3
 
 
 def test_a_leader_steps_down_and_another_takes_over():
@@ -98,38 +98,38 @@ def test_a_leader_steps_down_and_another_takes_over():
 
 def test_a_node_answers_before_it_pauses_or_restarts():
     testbed = FaultyTestbed()
-    me = testbed.leader().number
-    assert testbed.inject(me, PAUSE, 300) == ACCEPTED
+    node_id = testbed.leader().number
+    assert testbed.inject(node_id, PAUSE, 300) == ACCEPTED
     testbed.run(2)
-    assert testbed.done == [(me, 300)]
-    assert testbed.inject(me, PAUSE, 60000) == ACCEPTED
+    assert testbed.done == [(node_id, 300)]
+    assert testbed.inject(node_id, PAUSE, 60000) == ACCEPTED
     testbed.run(2)
-    assert testbed.done[-1] == (me, 10000), "no longer than its watchdog allows"
+    assert testbed.done[-1] == (node_id, 10000), "no longer than its watchdog allows"
     testbed.done.clear()
-    assert testbed.inject(me, REBOOT) == ACCEPTED
+    assert testbed.inject(node_id, REBOOT) == ACCEPTED
     testbed.run(2)
-    assert testbed.done[-1] == (me, "restarts")
+    assert testbed.done[-1] == (node_id, "restarts")
 
 
 def test_a_recorded_fault_does_nothing():
     testbed = FaultyTestbed()
-    me = testbed.leader().number
-    recorded = testbed.client_sends(FAULT, me, 1, body(100, 1), operation=MUTE)
+    node_id = testbed.leader().number
+    recorded = testbed.client_sends(FAULT, node_id, 1, body(100, 1), operation=MUTE)
     testbed.run(1500)
-    testbed[me].radio.inbox.append(recorded)
-    assert sent(testbed, me, 200) > 0
-    assert testbed[me].driver.drops["replay"] == 1
+    testbed[node_id].radio.inbox.append(recorded)
+    assert sent(testbed, node_id, 200) > 0
+    assert testbed[node_id].driver.drops["replay"] == 1
 
 
 def test_an_invalid_fault_is_rejected():
     testbed = FaultyTestbed()
-    me = testbed.leader().number
-    assert testbed.inject(me, 99) == BAD_ADMIN_REQUEST
-    testbed.client_sends(FAULT, me, 1, b"\1", operation=MUTE)
+    node_id = testbed.leader().number
+    assert testbed.inject(node_id, 99) == BAD_ADMIN_REQUEST
+    testbed.client_sends(FAULT, node_id, 1, b"\1", operation=MUTE)
     testbed.run(3)
     assert [m.code for m in testbed.client_receives(RESULT)] == [BAD_ADMIN_REQUEST]
     for wrong in ((-1, 5), (70000, 5), (1, 0), (1, 601)):
         raises(ValueError, body, *wrong)
-    testbed[me].driver.requests._faults = None
-    assert testbed.inject(me, MUTE, 100) == NO_FAULTS
-    assert sent(testbed, me, 200) > 0
+    testbed[node_id].driver.requests._faults = None
+    assert testbed.inject(node_id, MUTE, 100) == NO_FAULTS
+    assert sent(testbed, node_id, 200) > 0

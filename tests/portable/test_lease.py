@@ -76,15 +76,17 @@ def quiet(network):
         follower.grants_lease = False
 
 
-def grants(network, me, now_ms, term=9, flags=0):
-    """True if node `me` would grant a vote at `now_ms` (it does, then)."""
-    network[me].outbox.drain(lambda m: None, True)
+def grants(network, node_id, now_ms, term=9, flags=0):
+    """True if node `node_id` would grant a vote at `now_ms` (it does, then)."""
+    network[node_id].outbox.drain(lambda m: None, True)
     asked = {"last_index": 99, "last_term": term, "flags": flags}
-    network[me].step(make_message(VOTE_REQUEST, 2 if me != 2 else 3, term, **asked), now_ms)
-    network.members[me].save()
-    network.answer(me)
+    network[node_id].step(
+        make_message(VOTE_REQUEST, 2 if node_id != 2 else 3, term, **asked), now_ms
+    )
+    network.members[node_id].save()
+    network.answer(node_id)
     seen = []
-    network[me].outbox.drain(lambda m: seen.append(m.flags & GRANTED), True)
+    network[node_id].outbox.drain(lambda m: seen.append(m.flags & GRANTED), True)
     return bool(sum(seen))
 
 
@@ -276,13 +278,13 @@ def test_a_rebooted_voter_does_not_take_over_either():
 # Reads by it.
 
 
-def read(network, me, level=LEASE):
+def read(network, node_id, level=LEASE):
     answered = []
 
     def done(code):
-        answered.append((code, network[me].state_machine.values[0]))
+        answered.append((code, network[node_id].state_machine.values[0]))
 
-    network.members[me].reads.begin(done, level)
+    network.members[node_id].reads.begin(done, level)
     return answered
 
 

@@ -29,15 +29,15 @@ from raftnow.raft.settings import Settings
 from tests.portable.network import LONG_MS, Network, make_message, name, raises, with_leader
 
 
-def roles(network, me):
-    return [(m[0], m[2]) for m in network[me].configuration.members]
+def roles(network, node_id):
+    return [(m[0], m[2]) for m in network[node_id].configuration.members]
 
 
 def test_the_first_entry_of_a_cluster_is_its_first_configuration():
     """A node that joins later knows nothing but the log. It tells the chips that were heard."""
     network = Network()
-    for me in network.voters:
-        network[me].configuration = Configuration([(m, 1, VOTER, 0) for m in network.voters])
+    for node_id in network.voters:
+        network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.voters])
     network[1].chips.update({1: 11, 3: 33})
     network.elect(1)
     term, kind, data = network.entries(3)[0]
@@ -82,8 +82,10 @@ def test_it_is_taken_back_with_its_entry():
     network.elect(3)
     network.cut = set()
     network.run_heartbeats(3)
-    for me in network.voters:
-        assert roles(network, me)[4] == (5, VOTER) and network[me].configuration_index == 1, me
+    for node_id in network.voters:
+        assert (
+            roles(network, node_id)[4] == (5, VOTER) and network[node_id].configuration_index == 1
+        ), node_id
 
 
 # One at a time.
@@ -250,7 +252,7 @@ def test_a_leader_whose_removal_is_committed_steps_down_and_hands_over():
     network.tick(0, [1])
     network.run_heartbeats(1, 4, 20)
     assert network[1].role == FOLLOWER and network[1].commit_index >= index
-    leaders = [me for me in (2, 3) if network[me].role == LEADER]
+    leaders = [node_id for node_id in (2, 3) if network[node_id].role == LEADER]
     assert len(leaders) == 1 and network[leaders[0]].term == 2
     assert not network[1].followers
 
@@ -263,8 +265,8 @@ def test_a_removed_leader_repeats_that_its_successor_is_to_take_over():
         change_role(network[1], 1, REMOVED)
         for _ in range(20):
             network.tick(20, [1])
-            for me in (2, 3):
-                network[me].now_ms = network.now_ms
+            for node_id in (2, 3):
+                network[node_id].now_ms = network.now_ms
             while network.frames:
                 _, dst, frame = network.frames.pop(0)
                 if frame[1] == TIMEOUT_NOW and lost > 0:
@@ -443,7 +445,7 @@ def test_a_voter_that_is_silent_for_long_makes_space_for_one_that_stands_by():
 
 def rotate_leadership(network, ids, duration_ms, restart=False):
     """The nodes `ids` lead in turn, for 2 s each. Returns the last leader."""
-    leader = [me for me in ids if network[me].role == LEADER][0]
+    leader = [node_id for node_id in ids if network[node_id].role == LEADER][0]
     for _ in range(duration_ms // 2000):
         network.run_heartbeats(leader, 39)
         previous, leader = leader, ids[(ids.index(leader) + 1) % len(ids)]
@@ -534,4 +536,6 @@ def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():
     network.join(1, 8)
     network.isolate(7)
     network.run_heartbeats(1, 50)
-    assert network[1].configuration.voters == tuple([name(me) for me in (1, 2, 3, 4, 5, 6, 8)])
+    assert network[1].configuration.voters == tuple(
+        [name(node_id) for node_id in (1, 2, 3, 4, 5, 6, 8)]
+    )

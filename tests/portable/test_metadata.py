@@ -10,7 +10,7 @@ SECOND = (6, 88, 77, 5, 2)
 
 
 def metadata_of(network):
-    return [network[me].sessions.metadata for me in (1, 2, 3)]
+    return [network[node_id].sessions.metadata for node_id in (1, 2, 3)]
 
 
 def commit_metadata(network, leader, numbers):

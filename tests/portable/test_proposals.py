@@ -24,11 +24,13 @@ CLIENT_ID = 0xE1
 CLIENT = client_name(CLIENT_ID, 7, 1)
 
 
-def ask(network, me, command, fence=b""):
-    """Propose at `me`; returns the list of answers (code, index, term), filled in later."""
+def ask(network, node_id, command, fence=b""):
+    """Propose at `node_id`; returns the list of answers (code, index, term), filled in later."""
     answers = []
-    network.members[me].proposals.propose(command, lambda *answer: answers.append(answer), fence)
-    network.flush(me)
+    network.members[node_id].proposals.propose(
+        command, lambda *answer: answers.append(answer), fence
+    )
+    network.flush(node_id)
     return answers
 
 
@@ -36,38 +38,38 @@ def with_leader(n=3, settings=None):
     """Node 1 leads, and every node has its session open."""
     network = Network(n, settings)
     network.elect(1)
-    for me in network.voters:
-        answers = ask(network, me, add_command(4, 1))
+    for node_id in network.voters:
+        answers = ask(network, node_id, add_command(4, 1))
         network.run_heartbeats(1, 6)
-        assert [a[0] for a in answers] == [COMMITTED], (me, answers)
+        assert [a[0] for a in answers] == [COMMITTED], (node_id, answers)
     return network
 
 
-def last_of(network, me):
-    """(index, term) of the last entry of node `me`'s log."""
-    return network[me].log.last_index, network[me].log.last_term
+def last_of(network, node_id):
+    """(index, term) of the last entry of node `node_id`'s log."""
+    return network[node_id].log.last_index, network[node_id].log.last_term
 
 
 def test_any_node_is_asked():
     network = with_leader()
-    for me in (1, 3):
-        answers = ask(network, me, set_command(2, 30 + me))
+    for node_id in (1, 3):
+        answers = ask(network, node_id, set_command(2, 30 + node_id))
         network.settle()
         network.replicate(1)
         assert answers == [(COMMITTED,) + last_of(network, 1)]
-        assert network[3].state_machine.values[2] == 30 + me
+        assert network[3].state_machine.values[2] == 30 + node_id
 
 
 def test_fence_affects_only_its_own_command():
     network = with_leader()
     holds, fails = metadata_fence(0, 0), metadata_fence(0, 1)
     fences = b"", fails, fails, holds, b"", fails
-    for me in (1, 3):
-        answers = [ask(network, me, add_command(me, 1), fence) for fence in fences]
+    for node_id in (1, 3):
+        answers = [ask(network, node_id, add_command(node_id, 1), fence) for fence in fences]
         network.run_heartbeats(1, 20)
         expected = [FENCED if fence == fails else COMMITTED for fence in fences]
         assert [one[0][0] for one in answers] == expected
-        assert network[2].state_machine.values[me] == 3
+        assert network[2].state_machine.values[node_id] == 3
 
 
 def test_fence_counts_towards_the_size_of_a_command():
@@ -120,7 +122,9 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
         network.cut = set()
         network.run_heartbeats(2, 12)
         assert [a[0] for a in answers] == [COMMITTED]
-        assert [network[me].state_machine.values[0] for me in network.voters] == [1 + is_busy] * 3
+        assert [network[node_id].state_machine.values[0] for node_id in network.voters] == [
+            1 + is_busy
+        ] * 3
 
 
 def test_a_command_is_put_into_no_session_of_another_node():
@@ -202,20 +206,21 @@ def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
     )
 
 
-def results(network, me):
-    """What `me` and the others have told the client since the last call: (request, code, index)."""
-    network.flush(me)
+def results(network, node_id):
+    """What `node_id` and the others have told the client since the last call: (request, code,
+    index)."""
+    network.flush(node_id)
     make_message, network.told = network.told, []
     return make_message
 
 
-def opened(network, me=1):
-    """The id of the client's session, opened through node `me`."""
-    proposals = network.members[me].proposals
+def opened(network, node_id=1):
+    """The id of the client's session, opened through node `node_id`."""
+    proposals = network.members[node_id].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     network.run_heartbeats(1, 6)
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
-    request, code, index = results(network, me)[-1]
+    request, code, index = results(network, node_id)[-1]
     assert (request, code) == (1, COMMITTED) and index > 0
     return index
 
@@ -243,11 +248,11 @@ def test_a_command_of_a_session_that_made_space_is_rejected_never_applied():
         network[1].propose(client_name(0xE2, number, 1), OPEN_SESSION)
     network.run_heartbeats(1)
     last = network[1].log.last_index
-    for me in (1, 2):
-        network.members[me].proposals.on_forward(
+    for node_id in (1, 2):
+        network.members[node_id].proposals.on_forward(
             forward(77, commands_entry(session, 1, 0, add_command(0, 1)))
         )
-        assert results(network, me)[-1][:2] == (77, NO_SESSION)
+        assert results(network, node_id)[-1][:2] == (77, NO_SESSION)
     network.run_heartbeats(1)
     assert network[1].log.last_index == last and network[1].state_machine.values[0] == 0
 
@@ -316,8 +321,11 @@ def test_what_is_new_is_taken_beside_what_is_applied_already():
         network.members[1].proposals.on_forward(asked)
         network.run_heartbeats(1)
         ends.append(network[1].log.last_index)
-    for me in (1, 2):
-        assert (network[me].state_machine.get(0), network[me].state_machine.get(1)) == (1, 2)
+    for node_id in (1, 2):
+        assert (network[node_id].state_machine.get(0), network[node_id].state_machine.get(1)) == (
+            1,
+            2,
+        )
     assert ends[0] < ends[1] == ends[2], "what is all applied stays out of the log"
 
 

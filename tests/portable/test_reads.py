@@ -15,15 +15,15 @@ from raftnow.raft.reads import CAPACITY, RESEND_MS
 from tests.portable.network import make_message, with_leader
 
 
-def ask(network, me):
-    """Read at `me`; returns the list of (code, first value then), filled in later."""
+def ask(network, node_id):
+    """Read at `node_id`; returns the list of (code, first value then), filled in later."""
     answers = []
 
     def done(code):
-        answers.append((code, network[me].state_machine.values[0]))
+        answers.append((code, network[node_id].state_machine.values[0]))
 
-    network.members[me].reads.begin(done)
-    network.flush(me)
+    network.members[node_id].reads.begin(done)
+    network.flush(node_id)
     return answers
 
 
@@ -185,8 +185,8 @@ def test_an_index_of_an_older_term_that_came_to_nothing_is_not_waited_for():
 def test_learners_confirm_no_read_and_keep_no_leader_in_office():
     """Thesis 4.2.1, 6.2 and 6.4: they may be many, and none of them hinders another leader."""
     network = written()
-    for me in (4, 5):
-        network.join(1, me)
+    for node_id in (4, 5):
+        network.join(1, node_id)
     network.isolate(1, 4, 5)
     answers = ask(network, 1)
     heard_ms = network.now_ms

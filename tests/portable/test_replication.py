@@ -18,8 +18,8 @@ from raftnow.raft.replication import advance_commit, on_append
 from tests.portable.network import LONG_MS, Network, make_message, name, raises, with_leader
 
 
-def values(network, me):
-    return [network[me].state_machine.get(key) for key in range(5)]
+def values(network, node_id):
+    return [network[node_id].state_machine.get(key) for key in range(5)]
 
 
 def test_a_write_reaches_everybody():
@@ -27,9 +27,9 @@ def test_a_write_reaches_everybody():
     network.elect(3)
     index = network.write(3, set_command(2, 34))
     assert index == 2
-    for me in network.voters:
-        assert values(network, me) == [0, 0, 34, 0, 0]
-        assert network.members[me].applied == [(1, 1), (2, 1)]
+    for node_id in network.voters:
+        assert values(network, node_id) == [0, 0, 34, 0, 0]
+        assert network.members[node_id].applied == [(1, 1), (2, 1)]
 
 
 def test_only_the_leader_appends():

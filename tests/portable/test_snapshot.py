@@ -20,8 +20,8 @@ def small():
 def lagging(size=5, n=3, who=(3,), in_turn=False):
     """Nodes `who` have heard nothing for a long time."""
     network = Network(n, small(), in_turn)
-    for me in network.voters:
-        holding([0] * size, network[me].state_machine)
+    for node_id in network.voters:
+        holding([0] * size, network[node_id].state_machine)
     network.elect(1)
     network.isolate(*who)
     for i in range(40):
@@ -33,10 +33,10 @@ def lagging(size=5, n=3, who=(3,), in_turn=False):
 
 def assert_equal(network):
     first = network[network.voters[0]].state_machine.values
-    assert all(network[me].state_machine.values == first for me in network.voters), [
-        network[me].state_machine.values for me in network.voters
+    assert all(network[node_id].state_machine.values == first for node_id in network.voters), [
+        network[node_id].state_machine.values for node_id in network.voters
     ]
-    assert len({network[me].applied_index for me in network.voters}) == 1
+    assert len({network[node_id].applied_index for node_id in network.voters}) == 1
 
 
 def test_the_log_is_bounded_in_bytes_too():
@@ -106,8 +106,8 @@ def test_more_entries_than_usual_from_one_snapshot_to_the_next():
             network.flush(1)
             network.replicate(1)
     assert network[1].snapshot.index == 0
-    for me in network.voters:
-        network.crash(me)
+    for node_id in network.voters:
+        network.crash(node_id)
     network.frames.clear()
     network.elect(1)
     assert network[1].commit_index == network[1].log.last_index
@@ -118,7 +118,7 @@ def test_three_nodes_are_served_at_once():
     network = lagging(300, 7, (5, 6, 7), in_turn=True)
     network.run_heartbeats(1, 40, 30)
     assert_equal(network)
-    assert all(network[me].snapshot.index > 20 for me in (5, 6, 7))
+    assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
 
 
 def test_every_chunk_lost_once_and_sent_twice():

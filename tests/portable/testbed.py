@@ -53,12 +53,12 @@ class FakeRadio:
 
 
 class DriverNode:
-    """Flash, chip and power of one node; `number` is ours, `me` its id."""
+    """Flash, chip and power of one node; `number` is ours, `node_id` its id."""
 
-    def __init__(self, testbed, number, me, voters):
+    def __init__(self, testbed, number, node_id, voters):
         self.testbed = testbed
         self.number = number
-        values = {"id": me, "cluster": "demo", "secret": "30" * 16, "voters": voters}
+        values = {"id": node_id, "cluster": "demo", "secret": "30" * 16, "voters": voters}
         self.config = Config(values | testbed.settings)
         self.storage = MemoryStorage()
         self.identity = MemoryIdentity(1000 + number)
@@ -147,8 +147,12 @@ class Testbed:
         self.now_ms = 0
         self.step_ms = step_ms
         self.settings = settings
-        self.voters = [[me, 1, 1000 + me] if chips else me for me in range(1, n + 1)]
-        self.nodes = {me: DriverNode(self, me, me, self.voters) for me in range(1, n + 1)}
+        self.voters = [
+            [node_id, 1, 1000 + node_id] if chips else node_id for node_id in range(1, n + 1)
+        ]
+        self.nodes = {
+            node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in range(1, n + 1)
+        }
         self.routers = {}  # {number: memory_broker.Router} of nodes that may be gateways
         self.cut = set()
         self.drop = None
@@ -193,9 +197,9 @@ class Testbed:
         for number in numbers:
             self.nodes[number].boot()
 
-    def join(self, number, me):
+    def join(self, number, node_id):
         """Switch on a new node, which has no first configuration."""
-        self.nodes[number] = DriverNode(self, number, me, [])
+        self.nodes[number] = DriverNode(self, number, node_id, [])
         self.boot(number)
 
     def clone(self, of, number):

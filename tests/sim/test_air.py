@@ -330,8 +330,8 @@ def test_waiting_frames_follow_their_station_to_another_channel(air):
 def test_nodes_elect_a_leader_with_a_realistic_radio(rate):
     world = World(seed=3, nodes=5, settings={"rate": rate})
     world.air.use("radio")
-    for me, node in world.nodes.items():
-        world.air.place(node.mac, (20 * me, 0))
+    for node_id, node in world.nodes.items():
+        world.air.place(node.mac, (20 * node_id, 0))
     assert world.run_until_true(world.leader, 5000)
     asked = [world.propose(world.leader(), set_command(0, 1))]
     world.run(2000)

@@ -30,15 +30,15 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
     made = apps.load(tmp_path, is_source=True)
     world = led(1)
     assert world.nodes[1].modules() == {}
-    late = next(me for me in world.nodes if me != world.leader())
+    late = next(node_id for node_id in world.nodes if node_id != world.leader())
     world.crash(late)
     world.push(made.bundle)
     world.run(1000)
     world.restart(late)
     assert world.run_until_true(lambda: running(world) == {made.number}, 20_000)
-    for me in world.nodes:
-        world.crash(me)
-        world.restart(me)
+    for node_id in world.nodes:
+        world.crash(node_id)
+        world.restart(node_id)
     for node in world.nodes.values():
         assert list(node.modules()) == ["house", "rooms"]
         assert node.modules() == {"house": MAIN.encode(), "rooms": ROOMS.encode()}
@@ -60,9 +60,9 @@ def test_an_app_that_fails_on_most_nodes_is_replaced_by_the_previous_one():
     world.app(2)
     world.run(1000)
     assert len(running(world)) == 1 and running(world) != good
-    for me in (1, 2, 3):
-        world.nodes[me].driver.apps.failed("app.py line 1: NameError: x")
-        world.nodes[me].driver.apps.give_up()
+    for node_id in (1, 2, 3):
+        world.nodes[node_id].driver.apps.failed("app.py line 1: NameError: x")
+        world.nodes[node_id].driver.apps.give_up()
     assert world.run_until_true(lambda: running(world) == good, 5000)
 
 

@@ -110,10 +110,10 @@ def test_after_a_power_cut_nodes_start_on_the_same_channel():
     world = led(1)
     move(world, 6)
     all_on(world, 6, 1000)
-    for me in world.nodes:
-        world.crash(me)
-    for me in world.nodes:
-        world.restart(me)
+    for node_id in world.nodes:
+        world.crash(node_id)
+    for node_id in world.nodes:
+        world.restart(node_id)
     assert channels(world) == {6}
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
 
@@ -122,7 +122,7 @@ def test_nodes_on_different_channels_find_each_other():
     """Two nodes know the new channel, two do not, and one is off."""
     world = led(2)
     leader = world.leader()
-    near, *far = [me for me in world.nodes if me != leader]
+    near, *far = [node_id for node_id in world.nodes if node_id != leader]
     # The entry comes to three nodes, the news that it is committed to two.
     move(world, 6)
     assert world.run_until_true(lambda: world.nodes[leader].driver.channels._next, 1000)
@@ -232,8 +232,8 @@ def test_a_node_that_looks_for_its_cluster_gets_an_answer_at_once():
 
 def test_a_visit_is_longer_once_for_an_answer_that_takes_long():
     world = led(1)
-    for me in (2, 3, 4, 5):
-        world.crash(me)
+    for node_id in (2, 3, 4, 5):
+        world.crash(node_id)
     node = world.nodes[1]
     channels = node.driver.channels
     assert world.run_until_true(lambda: node.channel != channels.home, 10_000)

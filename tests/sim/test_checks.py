@@ -172,7 +172,7 @@ def read_at_a_deposed_leader():
     assert world.run_until_true(lambda: world.leader() and world.checks.committed, 10_000)
     world.run(200)
     old = world.leader()
-    world.partition([[old], [me for me in world.nodes if me != old]])
+    world.partition([[old], [node_id for node_id in world.nodes if node_id != old]])
     assert world.run_until_true(lambda: world.leader() != old, 10_000)
     asked = world.propose(world.leader(), set_command(0, 1))
     assert world.run_until_true(lambda: asked.code is not None, 1000)
@@ -194,7 +194,7 @@ def isolated_leader(seed, drift_ppm):
     """A leader is cut off and is read by its lease, while the others elect a new one and write."""
     world = led(seed, 3, drift_ppm=drift_ppm)
     leader = world.leader()
-    others = [me for me in world.nodes if me != leader]
+    others = [node_id for node_id in world.nodes if node_id != leader]
     for value in range(4):  # these ask for acks: the lease is new
         write(world, leader, 1, value)
     world.partition([[leader], others])
@@ -404,7 +404,7 @@ def test_caught_an_app_that_only_a_leader_without_a_majority_wanted(monkeypatch)
     def play():
         world = led(5)
         leader = world.leader()
-        world.partition([[leader], [me for me in world.nodes if me != leader]])
+        world.partition([[leader], [node_id for node_id in world.nodes if node_id != leader]])
         world.app(1)
         world.run(1500)
         world.heal()

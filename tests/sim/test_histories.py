@@ -21,7 +21,7 @@ def done(world, asked):
 
 def test_the_history_has_all_requests_and_answers():
     world = led()
-    for me, command in (
+    for node_id, command in (
         (1, set_command(1, 34)),
         (2, add_command(0, -5)),
         (3, cas_command(1, 35, 36)),
@@ -31,15 +31,15 @@ def test_the_history_has_all_requests_and_answers():
         (2, delete_command("größe")),
         (3, b"\xff"),
     ):
-        done(world, world.propose(me, command))
+        done(world, world.propose(node_id, command))
     world.run(200)
     assert done(world, world.read(2)).code == COMMITTED
     done(world, world.read(world.leader(), LEASE))
     world.read(3, STALE)
     leader = world.leader()
     world.crash(leader)
-    others = [me for me in world.nodes if me != leader]
-    world.partition([[me] for me in world.nodes])
+    others = [node_id for node_id in world.nodes if node_id != leader]
+    world.partition([[node_id] for node_id in world.nodes])
     world.propose(others[0], set_command(0, 7))
     told = str(history_of(world)).splitlines()
     assert [" ".join(line.split()[2:]) for line in told] == [

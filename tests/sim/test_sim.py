@@ -33,8 +33,8 @@ def led(seed=1, nodes=5, **options):
     return world
 
 
-def write(world, me, index, value):
-    asked = world.propose(me, set_command(index, value))
+def write(world, node_id, index, value):
+    asked = world.propose(node_id, set_command(index, value))
     assert world.run_until_true(lambda: asked.code is not None, 5000)
     return asked.code
 
@@ -129,14 +129,14 @@ def test_after_a_power_cycle_a_leader_within_two_election_timeouts(seed):
     """Counted from the start of the node that completes a majority. Nodes first wait for the time
     of their longest promise (restart vote delay rule)."""
     world = led(seed)
-    for me in world.nodes:
-        world.crash(me)
+    for node_id in world.nodes:
+        world.crash(node_id)
     world.run(100)
     order = list(world.nodes)
     world.random.shuffle(order)
-    for me in order[:3]:
+    for node_id in order[:3]:
         world.run(world.random.randrange(1000))
-        world.restart(me)
+        world.restart(node_id)
     settings = world.nodes[1].config.settings
     assert world.run_until_true(world.leader, 2 * settings.election_max_ms)
 
@@ -193,8 +193,8 @@ def test_a_recorded_discover_gets_one_answer_from_the_whole_cluster():
     recorded = next(frame for frame in world.sent if frame[1] == DISCOVER)
     world.sent.clear()
     for _ in range(20):
-        for me in world.nodes:
-            world.deliver(me, recorded)
+        for node_id in world.nodes:
+            world.deliver(node_id, recorded)
         world.run(100)
     caused = [frame for frame in world.sent if frame[1] in (DISCOVER, ANNOUNCE)]
     assert 20 <= len(caused) <= 30
@@ -223,10 +223,10 @@ def test_a_node_whose_flash_was_erased_joins_soon():
     world, _ = campaign.prepare(3, 5, 20, only="replays")
     assert world.run_until_true(world.leader, 5000)
     world.run(2000)
-    me = world.leader() % 5 + 1
-    world.crash(me)
-    world.wipe(me)
+    node_id = world.leader() % 5 + 1
+    world.crash(node_id)
+    world.wipe(node_id)
     world.run(500)
-    world.restart(me)
-    is_in = lambda: world.nodes[me].driver.joining.is_participating()  # noqa: E731
+    world.restart(node_id)
+    is_in = lambda: world.nodes[node_id].driver.joining.is_participating()  # noqa: E731
     assert world.run_until_true(is_in, 500)

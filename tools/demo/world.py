@@ -128,43 +128,43 @@ class AppWorld(World):
 
     # Power
 
-    def kill(self, me: int, lasts_s: float = 0) -> None:
+    def kill(self, node_id: int, lasts_s: float = 0) -> None:
         """Cut the node's power for this time; 0: until start()."""
-        self._returns.pop(me, None)
-        self._rebooting.discard(me)
-        self.crash(me)
-        self.nodes[me].rtc = BytesIO(bytes(RTC_BYTES))
+        self._returns.pop(node_id, None)
+        self._rebooting.discard(node_id)
+        self.crash(node_id)
+        self.nodes[node_id].rtc = BytesIO(bytes(RTC_BYTES))
         if lasts_s:
-            self._return_after(me, 1000 * lasts_s)
+            self._return_after(node_id, 1000 * lasts_s)
 
-    def start(self, me: int) -> None:
+    def start(self, node_id: int) -> None:
         """Switch the node on again."""
-        self._returns.pop(me, None)
-        self._rebooting.discard(me)
-        self.restart(me)
+        self._returns.pop(node_id, None)
+        self._rebooting.discard(node_id)
+        self.restart(node_id)
 
-    def reset(self, me: int, why: str = "") -> None:
-        self.on_output(me, "restarts " + why)
-        self.sleep(me, 0)
+    def reset(self, node_id: int, why: str = "") -> None:
+        self.on_output(node_id, "restarts " + why)
+        self.sleep(node_id, 0)
 
-    def reset_after_crash(self, me: int, why: str) -> None:
+    def reset_after_crash(self, node_id: int, why: str) -> None:
         """Restart the node, and count that as a crash, as firmware.health.supervisor does."""
-        self.nodes[me].crashes.crashed()
-        self.reset(me, why)
+        self.nodes[node_id].crashes.crashed()
+        self.reset(node_id, why)
 
-    def sleep(self, me: int, ms: float) -> None:
+    def sleep(self, node_id: int, ms: float) -> None:
         """The node sleeps for this time, and then restarts."""
-        self.crash(me)
-        self._rebooting.add(me)
-        self._return_after(me, BOOT_MS + ms)
+        self.crash(node_id)
+        self._rebooting.add(node_id)
+        self._return_after(node_id, BOOT_MS + ms)
 
-    def _return_after(self, me, ms):
-        at_us = self._returns[me] = self.now_us + round(1000 * ms)
-        self.at(at_us, self._return, me)
+    def _return_after(self, node_id, ms):
+        at_us = self._returns[node_id] = self.now_us + round(1000 * ms)
+        self.at(at_us, self._return, node_id)
 
-    def _return(self, me):
-        if self._returns.get(me) == self.now_us:
-            self.start(me)
+    def _return(self, node_id):
+        if self._returns.get(node_id) == self.now_us:
+            self.start(node_id)
 
 
 class LiveWorld(AppWorld):
@@ -224,25 +224,25 @@ class LiveWorld(AppWorld):
     def parts(self) -> dict[int, list[dict] | None]:
         """{id: the lamps, buttons and the like at the node's pins}; None if it has no power."""
         return {
-            me: node.platform.parts() if node.alive or me in self._rebooting else None
-            for me, node in self.nodes.items()
+            node_id: node.platform.parts() if node.alive or node_id in self._rebooting else None
+            for node_id, node in self.nodes.items()
         }
 
-    def set_input(self, me: int, pin: int, value: float) -> None:
+    def set_input(self, node_id: int, pin: int, value: float) -> None:
         """Press a button (1), release it (0), or move a slider."""
-        self._turns[me, pin] = turn = object()
-        node = self.nodes[me]
+        self._turns[node_id, pin] = turn = object()
+        node = self.nodes[node_id]
         if value or not node.hands.get(pin):
             node.hands[pin] = float(value)
             node.platform.touched(pin)
         else:  # a click may be too short for an app that looks at its button now and then
-            self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (me, pin, turn))
+            self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (node_id, pin, turn))
 
     def _let_go(self, click):
-        me, pin, turn = click
-        if self._turns[me, pin] is turn:
-            self.nodes[me].hands[pin] = 0.0
-            self.nodes[me].platform.touched(pin)
+        node_id, pin, turn = click
+        if self._turns[node_id, pin] is turn:
+            self.nodes[node_id].hands[pin] = 0.0
+            self.nodes[node_id].platform.touched(pin)
 
     def run_at(self, speed: float) -> None:
         """Let `speed` seconds pass in a real second; 0: time stands still."""
@@ -260,7 +260,7 @@ class LiveWorld(AppWorld):
 
     def part(self, groups: list[list[int]]) -> None:
         """Nodes hear each other only within a group. The collector hears all."""
-        stations = [[self.nodes[me].mac for me in group] for group in groups]
+        stations = [[self.nodes[node_id].mac for node_id in group] for group in groups]
         self.air.partition([[OUTSIDER, *group] for group in stations])
 
     def tuned(self, node):

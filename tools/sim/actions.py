@@ -110,37 +110,37 @@ class Actions:
     # Nodes.
 
     @action("crash A..")
-    def crash(self, me: int):
+    def crash(self, node_id: int):
         """Cut the node's power, if it has any."""
-        self._power_off(self.nodes[me])
+        self._power_off(self.nodes[node_id])
 
     @action("crash A in write N")
-    def crash_in_write(self, me: int, writes: int):
+    def crash_in_write(self, node_id: int, writes: int):
         """Cut the node's power in the middle of its N-th flash write from now on."""
-        self.nodes[me].cut_at_sync = writes
+        self.nodes[node_id].cut_at_sync = writes
 
     @action("restart A..")
-    def restart(self, me: int):
+    def restart(self, node_id: int):
         """Give the node power, if it has none."""
-        if not self.nodes[me].alive:
-            self._boot(self.nodes[me])
+        if not self.nodes[node_id].alive:
+            self._boot(self.nodes[node_id])
 
-    def reset(self, me: int, why: str = ""):
+    def reset(self, node_id: int, why: str = ""):
         """The node restarts itself, and says `why`."""
-        self.crash(me)
-        self.restart(me)
+        self.crash(node_id)
+        self.restart(node_id)
 
     @action("tear A..")
-    def tear(self, me: int):
+    def tear(self, node_id: int):
         """From now on, a power cut during a write leaves a part of the data on the node's
         flash."""
-        self.nodes[me].tears = True
+        self.nodes[node_id].tears = True
 
     @action("wipe A..")
-    def wipe(self, me: int):
+    def wipe(self, node_id: int):
         """Cut the node's power, and erase its flash, except for its config and the mark that it
         has joined."""
-        node = self.nodes[me]
+        node = self.nodes[node_id]
         self._power_off(node)
         self.checks.wiped(node)
         node.wipe()
@@ -159,34 +159,34 @@ class Actions:
         self._boot(node)
 
     @action("stall A TIME")
-    def stall(self, me: int, ms: float):
+    def stall(self, node_id: int, ms: float):
         """For this time, the node's app stands still. Its radio still receives frames."""
-        node = self.nodes[me]
+        node = self.nodes[node_id]
         if node.alive:
             node.pause(self.now_us, self.now_us + round(ms * 1000))
             self._arm(node, node.busy_until_us)
 
     @action("slow A TIME", "slow A TIME SHARE TIME")
-    def slow(self, me: int, ms: float, stall: float = 0.0, stall_ms: float = 0):
+    def slow(self, node_id: int, ms: float, stall: float = 0.0, stall_ms: float = 0):
         """From now on, each flash write of the node takes this long. With SHARE, this share of the
         writes takes the second time longer."""
-        node = self.nodes[me]
+        node = self.nodes[node_id]
         node.write_us = round(ms * 1000)
         node.stall = stall
         node.stall_us = round(stall_ms * 1000)
 
     @action("rxbuf A N")
-    def rxbuf(self, me: int, size: int):
+    def rxbuf(self, node_id: int, size: int):
         """From now on, the node has N bytes for frames that it has received and not yet read."""
-        self.nodes[me].rxbuf_limit = size
+        self.nodes[node_id].rxbuf_limit = size
 
     # Clients
 
     @action("propose A bytes HEX")
-    def propose(self, me: int, command: bytes) -> Proposal:
+    def propose(self, node_id: int, command: bytes) -> Proposal:
         """The app on the node proposes these bytes as a command."""
-        node = self.nodes[me]
-        proposal = self.begin_proposal(me, command)
+        node = self.nodes[node_id]
+        proposal = self.begin_proposal(node_id, command)
         if not node.alive:
             return proposal
 
@@ -197,11 +197,11 @@ class Actions:
         return proposal
 
     @action("read A", "read A LEVEL")
-    def read(self, me: int, level: int = LINEARIZABLE) -> SimulatedRead:
+    def read(self, node_id: int, level: int = LINEARIZABLE) -> SimulatedRead:
         """The app on the node reads the store as of now. `by lease`: the leader's lease
         proves that it is current. `as it is`: what the node has applied, which may be old."""
-        node = self.nodes[me]
-        reading = SimulatedRead(me, node.boots, level, self.now_us)
+        node = self.nodes[node_id]
+        reading = SimulatedRead(node_id, node.boots, level, self.now_us)
         self.readings.append(reading)
         floor = self.checks.told_index
 
@@ -324,7 +324,7 @@ class Actions:
     def partition(self, groups: list[list[int]]):
         """Nodes hear each other only within a group, as in `1 2 | 3 4 5`. A node may be in
         several groups."""
-        self.air.partition([[self.nodes[me].mac for me in group] for group in groups])
+        self.air.partition([[self.nodes[node_id].mac for node_id in group] for group in groups])
         self.links("the radio is split: " + " | ".join(str(list(g))[1:-1] for g in groups))
 
     @action("lose SHARE")
@@ -349,9 +349,9 @@ class Actions:
         self.air.use("radio")
 
     @action("place A X Y")
-    def place(self, me: int, x: float, y: float):
+    def place(self, node_id: int, x: float, y: float):
         """Put the node at this position, in metres."""
-        self.air.place(self.nodes[me].mac, (x, y))
+        self.air.place(self.nodes[node_id].mac, (x, y))
 
     @action("jam TIME")
     def jam(self, ms: float):
@@ -360,27 +360,27 @@ class Actions:
         self.links("the radio is jammed for %d ms" % ms)
 
     @action("hear A HEX")
-    def disturb(self, me: int, frame: bytes):
+    def disturb(self, node_id: int, frame: bytes):
         """The node hears a frame with these bytes, which no node sent."""
-        self.deliver(me, frame)
+        self.deliver(node_id, frame)
 
     @action("play back frame N -> A")
-    def play_back(self, number: int, me: int):
+    def play_back(self, number: int, node_id: int):
         """The node hears the N-th frame that was sent so far once more; after the last one, it
         counts from the first again."""
         if self.sent:
-            self.deliver(me, self.sent[number % len(self.sent)])
+            self.deliver(node_id, self.sent[number % len(self.sent)])
 
     @action("hold back A TIME")
-    def hold_back(self, me: int, ms: float):
+    def hold_back(self, node_id: int, ms: float):
         """For this time, the node hears nothing. An attacker records the frames for it."""
-        self.held[me] = self.now_us + round(ms * 1000), []
+        self.held[node_id] = self.now_us + round(ms * 1000), []
 
     @action("give back A")
-    def give_back(self, me: int):
+    def give_back(self, node_id: int):
         """The node hears now the frames that were held back."""
-        for frame in self.held.pop(me, (0, ()))[1]:
-            self.deliver(me, frame)
+        for frame in self.held.pop(node_id, (0, ()))[1]:
+            self.deliver(node_id, frame)
 
     @action("skip TIME")
     def skip(self, ms: float):
@@ -388,14 +388,14 @@ class Actions:
         self.skipped_us += round(ms * 1000)
 
     @action("advance clock A TIME")
-    def advance_clock(self, me: int, ms: float):
+    def advance_clock(self, node_id: int, ms: float):
         """The node's clock jumps forward by this time. Leases are not safe then."""
-        self._shift_clock(self.nodes[me], ms)
+        self._shift_clock(self.nodes[node_id], ms)
 
     @action("stop clock A TIME")
-    def stop_clock(self, me: int, ms: float):
+    def stop_clock(self, node_id: int, ms: float):
         """The node's clock stands still for this time. Leases are not safe then."""
-        self._shift_clock(self.nodes[me], -ms)
+        self._shift_clock(self.nodes[node_id], -ms)
 
     def _shift_clock(self, node, ms: float) -> None:
         if node.alive:
@@ -404,10 +404,10 @@ class Actions:
             self._wake(node)
 
     @action("age A TIME")
-    def age(self, me: int, left_ms: float):
+    def age(self, node_id: int, left_ms: float):
         """From now on, the node boots as if it had run for 12 days: its epoch ends after this time,
         and its clock passes 2**30 ms."""
-        self.nodes[me].epoch_left_ms = left_ms
+        self.nodes[node_id].epoch_left_ms = left_ms
 
     def repair(self):
         """Repair radio, flash and power of all nodes, and stop all clients."""

@@ -119,7 +119,7 @@ class Checks(SafetyChecks):
         self._handed_over = {}  # term -> node that a leader told to campaign in it
         self.answers = []
         self.told_index = 0  # the newest entry that any client knows to be committed
-        self._seen = {me: _SeenNode() for me in world.nodes}
+        self._seen = {node_id: _SeenNode() for node_id in world.nodes}
         self._commands = []  # (index, command) that a state machine has applied in this step
         self._fresh_snapshots = []  # (node, Snapshot) that are new in this step
         self._index = 0  # the committed entry that self._state_machine applies now
@@ -369,11 +369,11 @@ class Checks(SafetyChecks):
     def _configuration_at(self, index):
         return self._configurations[min(index, len(self._configurations) - 1)]
 
-    def leads(self, term, me):
+    def leads(self, term, node_id):
         if term not in self.leaders:
             self.counts["elections"] += 1
-            self.counts["transfers"] += self._handed_over.get(term) == me
-        super().leads(term, me)
+            self.counts["transfers"] += self._handed_over.get(term) == node_id
+        super().leads(term, node_id)
 
     def _votes(self, node, term, who, candidate):
         first = self.votes.setdefault((term, who), candidate)
@@ -394,8 +394,8 @@ class Checks(SafetyChecks):
     def others(self):
         return [(node.id, node.raft) for node in self.world.alive()]
 
-    def commits(self, me, raft, seen, index):
-        super().commits(me, raft, seen, index)
+    def commits(self, node_id, raft, seen, index):
+        super().commits(node_id, raft, seen, index)
         if index < len(self._digests):
             return
         entry = self.committed[index - 1]

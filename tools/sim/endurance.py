@@ -89,18 +89,18 @@ class Endurance:
     def _restart_all(self) -> None:
         """Some nodes' epochs end early in this phase. The others' timers run undisturbed."""
         world = self.world
-        for me, node in world.nodes.items():
+        for node_id, node in world.nodes.items():
             node.epoch_left_ms = None
             if self._random.random() < 0.4:
-                world.age(me, self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S))
-            world.reset(me)
+                world.age(node_id, self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S))
+            world.reset(node_id)
         settle(world)
         self._write()
 
     def _promote_all(self) -> None:
         """The faults before may have left few voters. The leader rejects what it cannot do."""
-        for me in self.world.nodes:
-            self.world.change(VOTER, me)
+        for node_id in self.world.nodes:
+            self.world.change(VOTER, node_id)
             self.world.run(_CHANGE_MS)
 
     def _show_collector(self) -> None:
@@ -142,7 +142,7 @@ class Endurance:
         leader = self.world.leader()
         if len(voters) < 3:
             return
-        victim = self._random.choice([me for me in voters if me != leader])
+        victim = self._random.choice([node_id for node_id in voters if node_id != leader])
         if dies:
             self.world.crash(victim)
         else:

@@ -98,9 +98,9 @@ class RandomFaults:
         self._every(5000 - 4500 * strength, self.world.crash, self._someone)
 
     def kind_power_cuts(self, strength):
-        for me in self._ids:
+        for node_id in self._ids:
             if self.random.random() < 0.7:
-                self.world.tear(me)
+                self.world.tear(node_id)
         writes = partial(self.random.randint, 1, 3)
         self._every(4000 - 3500 * strength, self.world.crash_in_write, self._someone, writes)
 
@@ -110,10 +110,10 @@ class RandomFaults:
     def kind_slow_flash(self, strength):
         """Some flash writes take up to 3 s, as sectors must be erased. Frames that arrive meanwhile
         wait, and are then all handled before the next write."""
-        for me in self._ids:
+        for node_id in self._ids:
             write_us = self.random.randrange(int(1000 + 60_000 * strength))
             stall_us = int(50_000 * 60 ** self.random.random())
-            self.world.slow(me, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000)
+            self.world.slow(node_id, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000)
 
     def kind_replays(self, strength):
         """In every run, an attacker without the secret plays back frames, also after everything
@@ -157,8 +157,8 @@ class RandomFaults:
         self._every(1000 - 900 * strength, self._pause)
 
     def kind_small_buffers(self, strength):
-        for me in self._ids:
-            self.world.rxbuf(me, int(300 + 2000 * (1 - strength)))
+        for node_id in self._ids:
+            self.world.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
 
     def kind_clients(self, strength):
         """Clients make changes, and repeat those that got no answer, through any node."""
@@ -173,14 +173,14 @@ class RandomFaults:
         self._side_m = 10 + 100 * strength
         world = self.world
         world.radio()
-        for me in self._ids:
-            world.place(me, *self._somewhere())
+        for node_id in self._ids:
+            world.place(node_id, *self._somewhere())
         if self.random.random() < 0.3:
             # Two nodes that do not sense each other; all others hear both.
-            for me, x in zip(self._ids, (0, 180), strict=False):
-                world.place(me, x, 0)
-            for me in self._ids[2:]:
-                world.place(me, 90, 10 * me)
+            for node_id, x in zip(self._ids, (0, 180), strict=False):
+                world.place(node_id, x, 0)
+            for node_id in self._ids[2:]:
+                world.place(node_id, 90, 10 * node_id)
         if self.random.random() < 0.5:
             ms = partial(self.random.randint, 10, 2000)
             self._every(5000 - 4000 * strength, self.world.jam, ms)
@@ -206,8 +206,8 @@ class RandomFaults:
 
     def kind_epochs(self, strength):
         """Nodes boot shortly before their epoch ends."""
-        for me in self._ids:
-            self.world.age(me, self.random.randrange(100, int(8000 - 6000 * strength)))
+        for node_id in self._ids:
+            self.world.age(node_id, self.random.randrange(100, int(8000 - 6000 * strength)))
 
     # How faults happen again and again.
 
@@ -250,7 +250,9 @@ class RandomFaults:
     def _isolate(self):
         leader = self.world.leader()
         if leader is not None:
-            self.world.partition([[leader], [me for me in self._ids if me != leader]])
+            self.world.partition(
+                [[leader], [node_id for node_id in self._ids if node_id != leader]]
+            )
             self._await_rival(leader, self.world.now_us + _ELECTION_US)
             self._later(_ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal)
 
@@ -263,8 +265,8 @@ class RandomFaults:
     def _split(self):
         count = self.random.choice((2, 2, 3))
         groups = [[] for _ in range(count)]
-        for me in self._ids:
-            self.random.choice(groups).append(me)
+        for node_id in self._ids:
+            self.random.choice(groups).append(node_id)
         if self.random.random() < 0.25:
             bridge = self._anyone()
             for group in groups:
@@ -273,7 +275,7 @@ class RandomFaults:
         if self.random.random() < 0.2:
             # A star: all nodes hear only one, which may lack entries.
             hub = self._anyone()
-            groups = [[hub, me] for me in self._ids if me != hub]
+            groups = [[hub, node_id] for node_id in self._ids if node_id != hub]
         leader = self.world.leader()
         self.world.partition([group for group in groups if group])
         if leader is not None:
@@ -297,11 +299,11 @@ class RandomFaults:
         self.world.place(self._anyone(), 2 * x, 2 * y)
 
     def _crash_all(self):
-        for me in self._ids:
-            self.world.crash(me)
+        for node_id in self._ids:
+            self.world.crash(node_id)
 
     def _repair(self):
-        dead = [me for me in self._ids if not self.world.nodes[me].alive]
+        dead = [node_id for node_id in self._ids if not self.world.nodes[node_id].alive]
         if dead:
             self.world.restart(self.random.choice(dead))
 
@@ -310,28 +312,30 @@ class RandomFaults:
         delay_us = 1 + int(1000 * self.random.expovariate(1 / mean_ms))
         self._later(delay_us, self._play_back, mean_ms)
 
-    def _deliver_late(self, me):
-        """Some of the frames that were sent to node `me` in the last seconds arrive now."""
+    def _deliver_late(self, node_id):
+        """Some of the frames that were sent to node `node_id` in the last seconds arrive now."""
         recorded = self.world.sent
         end = len(recorded)
         begin = max(0, end - self.random.randrange(1, _RECENT_FRAMES))
         for number in range(begin, min(end, begin + _LATE_FRAMES)):
             src, dst = recorded[number][4:6]
-            if src != me and dst in (me, EVERYONE):
-                self.world.play_back(number, me)
+            if src != node_id and dst in (node_id, EVERYONE):
+                self.world.play_back(number, node_id)
 
-    def _hold_back(self, me):
+    def _hold_back(self, node_id):
         held_ms = self.random.randrange(5, 300)
-        self.world.hold_back(me, held_ms)
+        self.world.hold_back(node_id, held_ms)
         later_us = int(1000 * held_ms * 20 ** self.random.random())
-        self._later(later_us, self.world.give_back, me)
+        self._later(later_us, self.world.give_back, node_id)
 
     def _pass_an_hour(self):
-        for me in self._ids:
-            self.world.hold_back(me, _HELD_MS)
+        for node_id in self._ids:
+            self.world.hold_back(node_id, _HELD_MS)
         self._later(1000 * _HELD_MS, self.world.skip, _HOUR_MS)
-        for me in self._ids:
-            self._later(1000 * (_HELD_MS + self.random.randrange(1000)), self.world.give_back, me)
+        for node_id in self._ids:
+            self._later(
+                1000 * (_HELD_MS + self.random.randrange(1000)), self.world.give_back, node_id
+            )
 
     def _bad_frame(self):
         random = self.random
@@ -352,11 +356,11 @@ class RandomFaults:
         if alive and self.world.now_us >= self._quiet_until_us:
             self._write(self.random.choice(alive).id)
 
-    def _write(self, me):
-        """The app of node `me` writes: often several changes at once, sometimes more than fit
+    def _write(self, node_id):
+        """The app of node `node_id` writes: often several changes at once, sometimes more than fit
         into its session or the log."""
         for _ in range(self.random.choice(_AT_ONCE)):
-            self._propose(me)
+            self._propose(node_id)
 
     def _hand_over(self):
         """The leader transfers leadership while its app writes. Often nobody hears it from then
@@ -373,10 +377,10 @@ class RandomFaults:
     def _restart_unheard(self):
         """All nodes restart and write at once. Nobody hears the next leader, not even its first
         entry."""
-        for me in self._ids:
-            self.world.crash(me)
-            self.world.restart(me)
-            self._write(me)
+        for node_id in self._ids:
+            self.world.crash(node_id)
+            self.world.restart(node_id)
+            self._write(node_id)
         self._await_candidate(self.world.now_us + _DEPOSED_US)
 
     def _await_candidate(self, until_us):
@@ -388,54 +392,54 @@ class RandomFaults:
         if self.world.now_us < until_us:
             self._later(_POLL_US // 2, self._await_candidate, until_us)
 
-    def _silence(self, me):
-        """For a while nobody hears node `me`. It hears the others, and goes on writing."""
+    def _silence(self, node_id):
+        """For a while nobody hears node `node_id`. It hears the others, and goes on writing."""
         for other in self._ids:
-            if other != me:
-                self.world.cut(me, other)
-        self._later(self.random.randrange(_TEST_US), self._write, me)
+            if other != node_id:
+                self.world.cut(node_id, other)
+        self._later(self.random.randrange(_TEST_US), self._write, node_id)
         self._later(self.random.randrange(2 * _ELECTION_US), self._heal)
 
-    def _propose(self, me):
+    def _propose(self, node_id):
         self._value += 1
-        self.world.propose(me, self._workload.command(self.random, self._value))
+        self.world.propose(node_id, self._workload.command(self.random, self._value))
 
     def _read(self):
         alive = self.world.alive()
         if alive:
             self._read_at(self.random.choice(alive).id)
 
-    def _read_at(self, me):
+    def _read_at(self, node_id):
         level = self.random.choice((LINEARIZABLE, LEASE, LEASE, STALE))
         is_unsafe = level == LEASE and "clock_jumps" in self.kinds
-        self.world.read(me, LINEARIZABLE if is_unsafe else level)
+        self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
 
     def _wipe(self):
         """A node's power is cut, then its flash is erased. Until the leader knows that it is
         silent, it may count on it in a change of members: so the flash is erased a little later."""
-        me = self._anyone()
-        self.world.crash(me)
-        boots = self.world.nodes[me].boots
-        self._later(_SILENT_US, self._wipe_if_dead, me, boots)
+        node_id = self._anyone()
+        self.world.crash(node_id)
+        boots = self.world.nodes[node_id].boots
+        self._later(_SILENT_US, self._wipe_if_dead, node_id, boots)
 
-    def _wipe_if_dead(self, me, boots):
+    def _wipe_if_dead(self, node_id, boots):
         """Erase its flash, unless too few voters would be left with their data for a majority: then
         there could never be a leader again."""
         world = self.world
-        if world.nodes[me].alive or world.nodes[me].boots != boots:
+        if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
             return
-        intact = [b.durable.identity for b in world.nodes.values() if b.id != me]
+        intact = [b.durable.identity for b in world.nodes.values() if b.id != node_id]
         for configuration in world.checks.configurations():
             if sum(who in intact for who in configuration.voters) < configuration.majority:
                 return
-        world.wipe(me)
+        world.wipe(node_id)
 
     def _pause(self):
-        me = self._someone()
+        node_id = self._someone()
         ms = round(self.random.uniform(1, self._longest_pause_ms), 3)
-        self.world.stall(me, ms)
-        if me == self.world.leader():
-            self._test_old_leader(me, round(1000 * ms))
+        self.world.stall(node_id, ms)
+        if node_id == self.world.leader():
+            self._test_old_leader(node_id, round(1000 * ms))
 
     def _test_old_leader(self, leader, us):
         """For `us`, `leader` may not know that there is a new leader. Meanwhile others write, and
@@ -470,8 +474,8 @@ def flood(world, random: Random, ms: float, per_second: float) -> None:
     ]
 
     def play(number):
-        for me in world.nodes:
-            world.play_back(number, me)
+        for node_id in world.nodes:
+            world.play_back(number, node_id)
 
     if numbers:
         for number in random.choices(numbers, k=int(per_second * ms / 1000)):

@@ -23,11 +23,11 @@ class Recorder:
         self._codec = codec_of(config, 0, 0)
         now_ms = world.now_us // 1000
         self.live = Live(config.cluster, now_ms)
-        for me, node in world.nodes.items():
+        for node_id, node in world.nodes.items():
             log = ObservedLog.segment(0, 0, node.durable.terms)
-            known = NodeState(me, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
+            known = NodeState(node_id, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
             known.last_index = known.durable_index = log.last
-            self.live.model.nodes[me] = known
+            self.live.model.nodes[node_id] = known
         self.live.copies[0].model = self.live.model.copy()
         self._world = world
         world.on_frame = self._receive

@@ -50,67 +50,67 @@ class SafetyChecks:
         """(number, core) of all nodes that have power."""
         raise NotImplementedError
 
-    def check_step(self, me, raft, seen, durable_term):
-        """Check the core `raft` of node `me` after a step. `seen` is its state before the step,
-        and is updated. `durable_term`: the term on its flash."""
+    def check_step(self, node_id, raft, seen, durable_term):
+        """Check the core `raft` of node `node_id` after a step. `seen` is its state before the
+        step, and is updated. `durable_term`: the term on its flash."""
         log = raft.log
         if raft.term < seen.term:
             what = "the term of node %d fell from %d to %d"
-            self.broken("monotonicity", what, me, seen.term, raft.term)
+            self.broken("monotonicity", what, node_id, seen.term, raft.term)
         if raft.commit_index < seen.commit_index:
             what = "the commit index of node %d fell from %d to %d"
-            self.broken("monotonicity", what, me, seen.commit_index, raft.commit_index)
+            self.broken("monotonicity", what, node_id, seen.commit_index, raft.commit_index)
         if raft.commit_index > log.last_index:
             what = "node %d commits up to %d, its log ends at %d"
-            self.broken("state machine safety", what, me, raft.commit_index, log.last_index)
+            self.broken("state machine safety", what, node_id, raft.commit_index, log.last_index)
         leads = raft.role == LEADER
         leads_on = leads and seen.role == LEADER and raft.term == seen.term
         if raft.role == seen.role == CANDIDATE and raft.term == seen.term:
-            self._stable_candidate(me, raft, seen)
-        self._append_only(me, raft, seen, leads_on)
-        self._log_matching(me, raft, seen, durable_term)
+            self._stable_candidate(node_id, raft, seen)
+        self._append_only(node_id, raft, seen, leads_on)
+        self._log_matching(node_id, raft, seen, durable_term)
         if leads and not leads_on:
-            self.leads(raft.term, me)
+            self.leads(raft.term, node_id)
             for index, term in enumerate(self.committed_in, 1):
                 if term < raft.term:
-                    self._complete(me, raft, index)
+                    self._complete(node_id, raft, index)
         for index in range(seen.commit_index + 1, raft.commit_index + 1):
-            self.commits(me, raft, seen, index)
+            self.commits(node_id, raft, seen, index)
         seen.term = raft.term
         seen.configuration = raft.configuration
         seen.role = raft.role
         seen.commit_index = raft.commit_index
 
-    def leads(self, term, me):
-        """Node `me` leads `term`."""
-        if self.leaders.setdefault(term, me) != me:
+    def leads(self, term, node_id):
+        """Node `node_id` leads `term`."""
+        if self.leaders.setdefault(term, node_id) != node_id:
             what = "nodes %d and %d both lead term %d"
-            self.broken("election safety", what, self.leaders[term], me, term)
+            self.broken("election safety", what, self.leaders[term], node_id, term)
 
-    def _stable_candidate(self, me: int, raft: Raft, seen: Seen) -> None:
+    def _stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
         """A candidate keeps the log, and so the configuration, with which it asked for votes. This
         fails long before election safety does, which also needs two changes of the voters."""
         before = (len(seen.entries), seen.entries[-1][0] if seen.entries else 0)
         after = (raft.log.last_index, raft.log.last_term)
         if after != before:
             what = "candidate %d campaigned with last (index, term) %s in term %d, and now has %s"
-            self.broken("stable candidate", what, me, before, raft.term, after)
+            self.broken("stable candidate", what, node_id, before, raft.term, after)
 
-    def _append_only(self, me, raft, seen, leads_on):
+    def _append_only(self, node_id, raft, seen, leads_on):
         """No node removes committed entries, and a leader removes no entry at all."""
         log = raft.log
         keeps = len(seen.entries) if leads_on else seen.commit_index
         name = "leader append-only" if leads_on else "state machine safety"
         if log.last_index < keeps:
             what = "%s %d shortens its log from %d to %d entries, commit index %d"
-            facts = (ROLE_NAMES[raft.role], me, len(seen.entries), log.last_index)
+            facts = (ROLE_NAMES[raft.role], node_id, len(seen.entries), log.last_index)
             self.broken(name, what, *facts, raft.commit_index)
         for index in range(max(seen.commit_index, log.base_index) + 1, keeps + 1):
             if log.entry(index) != seen.entries[index - 1]:
                 what = "leader %d replaces %s at index %d by %s"
-                self.broken(name, what, me, seen.entries[index - 1], index, log.entry(index))
+                self.broken(name, what, node_id, seen.entries[index - 1], index, log.entry(index))
 
-    def _log_matching(self, me, raft, seen, durable_term):
+    def _log_matching(self, node_id, raft, seen, durable_term):
         """An index and a term determine the entry and the term before it, and so, by induction, all
         entries before it. Entries that were committed earlier were checked then."""
         log = raft.log
@@ -127,43 +127,43 @@ class SafetyChecks:
                 known = self.entries.setdefault((index, entry[0]), known)
             if known != (entry, before):
                 what = "node %d holds %s behind term %d at index %d, elsewhere it is %s behind %d"
-                self.broken("log matching", what, me, entry, before, index, *known)
+                self.broken("log matching", what, node_id, entry, before, index, *known)
             if entry[1] == CONFIGURATION and (index, entry[0]) not in self._known_changes:
                 self._known_changes.add((index, entry[0]))
-                self._one_voter_changes(me, raft, index, entry)
+                self._one_voter_changes(node_id, raft, index, entry)
             if entry[0] > raft.term or entry[0] < before:
                 what = "node %d in term %d holds an entry of term %d behind one of %d, index %d"
-                self.broken("log matching", what, me, raft.term, entry[0], before, index)
+                self.broken("log matching", what, node_id, raft.term, entry[0], before, index)
             before = entry[0]
             seen.entries.append(entry)
         if seen.entries[first - 1 : first - 1 + len(held)] != held:
             self.counts["truncations"] += 1
 
-    def _one_voter_changes(self, me, raft, index, entry):
+    def _one_voter_changes(self, node_id, raft, index, entry):
         before = membership.find_newest(raft, index - 1)[1].voters
         after = membership.decode(entry[2]).voters
         changed = [who for who in before + after if (who in before) != (who in after)]
         if len(changed) > 1:
             what = "node %d holds a configuration at index %d that changes the voters %s at once"
-            self.broken("membership", what, me, index, [spell(who) for who in changed])
+            self.broken("membership", what, node_id, index, [spell(who) for who in changed])
 
-    def _complete(self, me, raft, index):
+    def _complete(self, node_id, raft, index):
         """§5.4.3: the leader `raft` has the entry at `index`, which was committed in an earlier
         term."""
         log, entry = raft.log, self.committed[index - 1]
         if index > log.base_index and (log.last_index < index or log.entry(index) != entry):
             held = log.entry(index) if index <= log.last_index else "nothing"
             what = "node %d leads term %d with %s at index %d, committed in term %d was %s"
-            facts = (me, raft.term, held, index, self.committed_in[index - 1], entry)
+            facts = (node_id, raft.term, held, index, self.committed_in[index - 1], entry)
             self.broken("leader completeness", what, *facts)
 
-    def commits(self, me, raft, seen, index):
+    def commits(self, node_id, raft, seen, index):
         """The core `raft` commits the entry at `index`."""
         entry = seen.entries[index - 1]
         if index <= len(self.committed):
             if self.committed[index - 1] != entry:
                 what = "node %d commits %s at index %d, elsewhere %s is committed there"
-                facts = (me, entry, index, self.committed[index - 1])
+                facts = (node_id, entry, index, self.committed[index - 1])
                 self.broken("state machine safety", what, *facts)
             return
         holders = self.holders(index, entry[0])
@@ -174,7 +174,7 @@ class SafetyChecks:
                 break
         else:
             what = "node %d commits entry %d of term %d, which is on the flash of %s only"
-            facts = (me, index, entry[0], ", ".join(map(spell, holders)) or "nobody")
+            facts = (node_id, index, entry[0], ", ".join(map(spell, holders)) or "nobody")
             self.broken("durable majority", what, *facts)
         self.committed.append(entry)
         self.committed_in.append(raft.term)

@@ -48,8 +48,8 @@ class SentFrame:
     def fits(self, kind):
         return kind in ("*", self.kind) or kind == "AppendEntries" and self.type == APPEND
 
-    def is_for(self, me):
-        return self.dst in (me, EVERYONE)
+    def is_for(self, node_id):
+        return self.dst in (node_id, EVERYONE)
 
 
 def check_kind(word: str):
@@ -103,11 +103,11 @@ class ScenarioOutput(ABC):
     @form("progress")
     def progress(self):
         """Print up to which entry the leader knows each follower's log to match its own."""
-        me = self.world.leader()
-        if me is None:
+        node_id = self.world.leader()
+        if node_id is None:
             return ["nobody leads"]
-        raft = self.world.nodes[me].raft
-        lines = ["%d leads, its log ends at %d" % (me, raft.log.last_index)]
+        raft = self.world.nodes[node_id].raft
+        lines = ["%d leads, its log ends at %d" % (node_id, raft.log.last_index)]
         for who, follower in raft.followers.items():
             behind = ", gets frames of its own" if follower.is_behind() else ""
             lines.append("%d matches %d%s" % (who & 0xFF, follower.match_index, behind))
@@ -152,7 +152,7 @@ class ScenarioOutput(ABC):
         """Print the store of each node that has power: the values from key 0 on; `7=1` is
         key 7."""
         stores = self.world.stores()
-        return _together((me, _listed(values)) for me, values in stores.items())
+        return _together((node_id, _listed(values)) for node_id, values in stores.items())
 
     @form("frames", "frames WORDS")
     def frames(self, kinds=()):
@@ -201,8 +201,8 @@ def _together(told):
     """Lines such as `1 2 3: text`, from pairs (node, text): nodes with the same text share a
     line."""
     nodes = {}
-    for me, text in told:
-        nodes.setdefault(text, []).append(str(me))
+    for node_id, text in told:
+        nodes.setdefault(text, []).append(str(node_id))
     return ["%s: %s" % (" ".join(ids), text) for text, ids in nodes.items()]
 
 

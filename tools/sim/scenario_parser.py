@@ -129,7 +129,7 @@ def _meant(name, text, nodes):
     if text == "*":
         return [None]
     named = nodes if text == "all" else [int(word) for word in text.split()]
-    for me in named:
-        if me not in nodes:
-            raise CommandError("there is no node '%d', there are 1..%d" % (me, len(nodes)))
+    for node_id in named:
+        if node_id not in nodes:
+            raise CommandError("there is no node '%d', there are 1..%d" % (node_id, len(nodes)))
     return named

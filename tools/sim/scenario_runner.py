@@ -96,13 +96,13 @@ class _Rule:
     dst: int | None
     count: int | None = None
 
-    def takes(self, frame, me):
+    def takes(self, frame, node_id):
         return (
             self.count != 0
             and frame.fits(self.kind)
             and self.src in (None, frame.src)
-            and self.dst in (None, me)
-            and frame.is_for(me)
+            and self.dst in (None, node_id)
+            and frame.is_for(node_id)
         )
 
 
@@ -183,13 +183,13 @@ class ScenarioRunner(ScenarioOutput):
         self.given.air.reach = self._reached
 
     @form("flash A WORDS")
-    def flash(self, me, words):
+    def flash(self, node_id, words):
         """`flash A [term T] [vote V] log 1 1 2x40`: node A starts with this log on its flash. The
         numbers are the terms of the entries; `2x40` is forty entries of term 2. Without `term`, the
         term is that of the last entry."""
-        node = self._world.nodes[me]
+        node = self._world.nodes[node_id]
         if node.boots:
-            raise CommandError("node %d has started: put 'flash' right after 'nodes'" % me)
+            raise CommandError("node %d has started: put 'flash' right after 'nodes'" % node_id)
         said = re.fullmatch(_FLASHED, " ".join(words))
         if said is None:
             raise CommandError("write 'flash A [term T] [vote V] log' and the terms of the entries")
@@ -207,7 +207,7 @@ class ScenarioRunner(ScenarioOutput):
             command = set_command(index % 5, 1000 * term + index)
             journal.entry(index, (term, COMMAND, command))
             self._world.proposals.append(
-                Proposal(me, command, 0)
+                Proposal(node_id, command, 0)
             )  # the checks know who proposed it
         journal.sync()
 
@@ -241,29 +241,29 @@ class ScenarioRunner(ScenarioOutput):
         return lambda: condition(self, *found)
 
     @form("elect A")
-    def elect(self, me):
+    def elect(self, node_id):
         """Let A become the leader: only its election timer runs out. Waits at most 2 s."""
-        chosen = self._alive(me)
+        chosen = self._alive(node_id)
         for node in self.world.alive():
             self.timer(node.id, 0 if node is chosen else ELECTION_LIMIT_MS)
         if not self.world.run_until_true(lambda: _has_role(chosen, LEADER), ELECTION_LIMIT_MS):
-            return ["%d does not lead within %d ms" % (me, ELECTION_LIMIT_MS)]
+            return ["%d does not lead within %d ms" % (node_id, ELECTION_LIMIT_MS)]
 
     @form("timeout A..")
-    def timeout(self, me):
+    def timeout(self, node_id):
         """The node's election timer runs out now."""
-        self.timer(me, 0)
+        self.timer(node_id, 0)
 
     @form("timer A.. TIME")
-    def timer(self, me, ms):
+    def timer(self, node_id, ms):
         """The node's election timer runs out after this time, unless something restarts it."""
 
-        self.world.touch(self._alive(me).id, lambda raft: raft.set_election_timer(int(ms)))
+        self.world.touch(self._alive(node_id).id, lambda raft: raft.set_election_timer(int(ms)))
 
     # Clients.
 
     @form("propose A WORDS")
-    def propose(self, me, words):
+    def propose(self, node_id, words):
         """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: the app on node A
         changes the store. `set 2 1..9` makes nine changes, one after another, and so does
         `set 1..9 2`."""
@@ -275,8 +275,10 @@ class ScenarioRunner(ScenarioOutput):
             _CHANGES[words[0]](*(span[0] + step * (len(span) > 1) for span in spans))
             for step in range(count)
         ]
-        told = "%d, %s" % (self._alive(me).id, " ".join(words))
-        self._proposed.append((told, [self.world.propose(me, command) for command in commands]))
+        told = "%d, %s" % (self._alive(node_id).id, " ".join(words))
+        self._proposed.append(
+            (told, [self.world.propose(node_id, command) for command in commands])
+        )
 
     # The radio.
 
@@ -339,16 +341,16 @@ class ScenarioRunner(ScenarioOutput):
         if not found:
             raise CommandError("no such frame was sent yet")
         for frame in found[which[0] if which else LAST]:
-            for me in [dst] if dst else self.world.nodes:
-                if me != frame.src:
-                    self.world.deliver(me, frame.raw)
+            for node_id in [dst] if dst else self.world.nodes:
+                if node_id != frame.src:
+                    self.world.deliver(node_id, frame.raw)
 
     # Helpers
 
-    def _alive(self, me):
-        node = self.world.nodes[me]
+    def _alive(self, node_id):
+        node = self.world.nodes[node_id]
         if not node.alive:
-            raise CommandError("node %d has no power: 'restart %d' first" % (me, me))
+            raise CommandError("node %d has no power: 'restart %d' first" % (node_id, node_id))
         return node
 
     def _reached(self, sent, stations):

@@ -93,16 +93,16 @@ class World(Actions):
         self._settings = {
             "cluster": CLUSTER,
             "secret": SECRET_HEX,
-            "voters": [[me, 1, chip_of(_mac(me))] for me in range(1, voters + 1)],
+            "voters": [[node_id, 1, chip_of(_mac(node_id))] for node_id in range(1, voters + 1)],
             **(settings or {}),
         }
-        for me in range(1, voters + 1):
-            node = self._new_node(me, joined)
+        for node_id in range(1, voters + 1):
+            node = self._new_node(node_id, joined)
             self.at(self.random.randrange(1000 * boot_spread_ms + 1), self._boot, node)
         self.message_of = reader(self.nodes[1].config)
         self.checks = self.checks_class(self)
-        for me in range(voters + 1, nodes + 1):
-            self.join(me)
+        for node_id in range(voters + 1, nodes + 1):
+            self.join(node_id)
 
     def node_class(self, number: int) -> type[SimulatedNode]:
         """The class of the node with this number."""
@@ -153,9 +153,9 @@ class World(Actions):
 
     # Nodes
 
-    def config_of(self, me):
-        """The contents of /config.json on node `me`, as a dict."""
-        return {**self._settings, "id": me}
+    def config_of(self, node_id):
+        """The contents of /config.json on node `node_id`, as a dict."""
+        return {**self._settings, "id": node_id}
 
     def alive(self) -> list[SimulatedNode]:
         """The nodes that have power, by id."""
@@ -177,9 +177,9 @@ class World(Actions):
         """{id: the node's store} of the nodes that have power."""
         return {node.id: contents(node.running.state_machine) for node in self.alive()}
 
-    def touch(self, me: int, change: Callable):
-        """Call `change(core)` on node `me`, then let the node run."""
-        node = self.nodes[me]
+    def touch(self, node_id: int, change: Callable):
+        """Call `change(core)` on node `node_id`, then let the node run."""
+        node = self.nodes[node_id]
         raft = node.running.replica.for_update()
         raft.set_time(node.local_ms(self.now_us))
         change(raft)
@@ -206,9 +206,9 @@ class World(Actions):
 
     # Radio
 
-    def deliver(self, me: int, frame: bytes):
-        """Let node `me` hear `frame` now, if it has power."""
-        node = self.nodes[me]
+    def deliver(self, node_id: int, frame: bytes):
+        """Let node `node_id` hear `frame` now, if it has power."""
+        node = self.nodes[node_id]
         if node.alive:
             self._receive(frame, [(node.mac, -70)])
 
@@ -226,8 +226,8 @@ class World(Actions):
         """The exception for a broken property, with the command that shows it again."""
         return Violation(name, facts, self.seed, self.now_ms, self.replay)
 
-    def _note(self, kind, me, data):
-        self._hash.update(pack("<QBB", self.now_us, me, len(data) & 0xFF) + kind + data)
+    def _note(self, kind, node_id, data):
+        self._hash.update(pack("<QBB", self.now_us, node_id, len(data) & 0xFF) + kind + data)
 
     def _boot(self, node):
         if node.alive:
