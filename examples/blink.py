@@ -1,5 +1,5 @@
 """Blink together: the LEDs of all boards go on and off at the same moment. That continues if the
-leader changes, and a board that was off joins in.
+leader changes, and a node that was off joins in.
 
 You can control anything with a timetable like this, such as lamps or valves.
 """

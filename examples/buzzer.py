@@ -1,6 +1,6 @@
 """A doorbell: press the button of any board, and the buzzers of all boards play two tones.
 
-The button adds one to a number that all boards share. Each board rings when this number changes.
+The button adds one to a number that all nodes share. Each node rings when this number changes.
 Use a passive buzzer, which plays the frequency of the PWM signal.
 """
 

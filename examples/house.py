@@ -1,6 +1,6 @@
 """A house of rooms: each board heats its room to the same temperature, and shows how warm it is.
 
-Set the key "goal" to start, for example to 21. A board that was off continues with the
+Set the key "goal" to start, for example to 21. A node that was off continues with the
 temperature of its room in the store.
 """
 

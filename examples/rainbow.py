@@ -1,6 +1,6 @@
 """A coloured light runs along the NeoPixels of all boards, from one board to the next.
 
-Its position and colour depend only on the cluster's time, so the boards need not send anything.
+Its position and colour depend only on the cluster's time, so the nodes need not send anything.
 """
 
 import asyncio

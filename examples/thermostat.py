@@ -1,7 +1,7 @@
 """One thermostat for the whole house: each board heats its room to the same temperature.
 
 Turn the knob of any board to set the temperature. A lamp stands for the heater of each board. If a
-board loses contact to the others, it continues with the last temperature that was set.
+node loses contact to the others, it continues with the last temperature that was set.
 """
 
 import asyncio

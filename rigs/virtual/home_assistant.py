@@ -14,7 +14,7 @@ from typing import Any
 from raftnow.tools.build import DATA
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.image import VirtualBoardError
-from rigs.virtual.mqtt import BOARDS, Mosquitto, cut_power, until
+from rigs.virtual.mqtt import NODES, Mosquitto, cut_power, until
 
 PORT = 18123
 URL = "http://127.0.0.1:%d/" % PORT
@@ -114,11 +114,11 @@ def run(hass: str, seconds: float, on_progress: Callable[[str], None] = print) -
     assistant = None
     try:
         gateway = broker.settings(lamp={"component": "switch"})
-        with VirtualCluster(CLUSTER, BOARDS, gateway=gateway) as demo:
+        with VirtualCluster(CLUSTER, NODES, gateway=gateway) as demo:
             on_progress("Home Assistant starts; the first time, that takes some minutes")
             assistant = HomeAssistant(hass, broker)
             until(lambda: assistant.state(SWITCH) == "off")
-            for press in range(2 * BOARDS):
+            for press in range(2 * NODES):
                 state = ("on", "off")[press % 2]
                 if press % 2:
                     cut_power(demo, 1 + press // 2)

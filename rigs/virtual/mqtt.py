@@ -1,6 +1,6 @@
 """A home for virtual boards: a router, the broker mosquitto, and somebody who presses switches.
 
-`run_power_cuts` kills whichever board serves, again and again, and looks for changes that were
+`run_power_cuts` kills whichever node serves, again and again, and looks for changes that were
 lost.
 """
 
@@ -25,10 +25,10 @@ from raftnow.tools.demo.gateway import gateway_settings
 from rigs.virtual.cluster import VirtualCluster, free_port
 from rigs.virtual.image import VirtualBoardError
 
-BOARDS = 5
+NODES = 5
 KEY = "pressed"
 PRESS_S = 0.1
-OFF_S = 4  # a board that was killed gets its power back
+OFF_S = 4  # a node that was killed gets its power back
 REST_S = 8  # from one death to the next
 WAIT_S = 60
 # What a router may do for a while, and ESP-IDF's reason, if it is there and refuses.
@@ -41,7 +41,7 @@ OUTAGES = {
 }
 OUTAGE_S = (2, 20, 60, 240)
 CALM_S = 0.5  # from one press to the next, of hours
-# Presses that a broker may have forgotten when it says "offline": 7.5 s until it misses the board,
+# Presses that a broker may have forgotten when it says "offline": 7.5 s until it misses the node,
 # and 10 s more.
 FORGOTTEN = 36
 BACK_S = 120  # a router that is good again is found by then
@@ -188,7 +188,7 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
     pressed = elections = 0
     try:
         with (
-            VirtualCluster("home", BOARDS, gateway=broker.settings()) as demo,
+            VirtualCluster("home", NODES, gateway=broker.settings()) as demo,
             Link.to(demo.cluster, log.observe) as link,
         ):
             person = MqttUser(broker, "home")
@@ -241,7 +241,7 @@ class _Presser:
         self.come()
 
     def come(self):
-        """Connect to the broker, and wait until a board serves it. Returns how long that took."""
+        """Connect to the broker, and wait until a node serves it. Returns how long that took."""
         self._person = MqttUser(self._broker, "home", self._told)
         return self.wait_online(self._person.process)
 
@@ -261,7 +261,7 @@ class _Presser:
             self.press()
 
     def wait_online(self, meanwhile):
-        """Until a board has connected anew."""
+        """Until a node has connected anew."""
         online = self._told["online"]
         online_count = online.count("online")
         return until(lambda: online.count("online") > online_count, BACK_S, meanwhile)
@@ -271,7 +271,7 @@ class _Presser:
         self._person.until(lambda: self._is_made(self.pressed))
 
     def _is_made(self, number):
-        """A board has said that it is committed."""
+        """A node has said that it is committed."""
         result = "%s to %d: %s" % (KEY, number, RESULT_TEXTS[COMMITTED])
         return result in self._told["result"]
 
@@ -288,14 +288,14 @@ class _Presser:
 def run_outages(minutes: float, seed: int = 1, on_progress: Callable[[str], None] = print) -> dict:
     """For so long, the router restarts on other channels, and refuses, and the broker restarts:
     by that, the cluster must not lose its leader, nor a change that the broker still has. Raises
-    VirtualBoardError; TimeoutError if no board serves though all is well again."""
+    VirtualBoardError; TimeoutError if no node serves though all is well again."""
     broker = Mosquitto(DATA / "home")
     log = _Log()
     draws = Random(seed)
     servers, took = [], []
     try:
         with (
-            VirtualCluster("home", BOARDS, seed=seed, gateway=broker.settings()) as demo,
+            VirtualCluster("home", NODES, seed=seed, gateway=broker.settings()) as demo,
             Link.to(demo.cluster, log.observe) as link,
         ):
             presser = _Presser(broker, lambda: link.run(lambda: False, 0))

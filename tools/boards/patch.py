@@ -1,5 +1,5 @@
-"""Sends changed modules of the firmware to all boards by radio: `raftnow update --radio`. On the
-boards, firmware.apps.patches loads them."""
+"""Sends changed modules of the firmware to all nodes by radio: `raftnow update --radio`. On the
+nodes, firmware.apps.patches loads them."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -26,43 +26,41 @@ _CABLE = "%s: " + _INSTEAD
 
 
 class Firmware(NamedTuple):
-    """Of a board: number of the `patch` that is in place, `hashes` of the sources of the rest."""
+    """Of a node: number of the `patch` that is in place, `hashes` of the sources of the rest."""
 
     patch: int
     hashes: bytes
 
 
 def update(link: Link, on_progress: Callable[[str], None], root: Path = build.ROOT) -> None:
-    """Make all boards run the sources in `root`. `on_progress(text)` is called at each step. Raises
-    BoardError if that needs USB, or if a board does not come back with the patch."""
-    boards = {node: found for node in link.present() if (found := read_firmware(link, node))}
-    hashes = {firmware.hashes for firmware in boards.values()}
+    """Make all nodes run the sources in `root`. `on_progress(text)` is called at each step. Raises
+    BoardError if that needs USB, or if a node does not come back with the patch."""
+    nodes = {node: found for node in link.present() if (found := read_firmware(link, node))}
+    hashes = {firmware.hashes for firmware in nodes.values()}
     if len(hashes) != 1:
         raise BoardError(_CABLE % "not all boards have the same firmware")
     patch = make(hashes.pop(), root)
-    waiting = [node for node, firmware in boards.items() if firmware.patch != patch.number]
+    waiting = [node for node, firmware in nodes.items() if firmware.patch != patch.number]
     if not waiting:
-        on_progress("all boards that answer have this firmware")
+        on_progress("all nodes that answer have this firmware")
     elif patch.number:
-        on_progress(
-            "%s: %.1f KB for %d boards" % (patch.name, len(patch.bundle) / 1024, len(boards))
-        )
+        on_progress("%s: %.1f KB for %d nodes" % (patch.name, len(patch.bundle) / 1024, len(nodes)))
     else:
         on_progress("back to the firmware that came by cable")
     if patch.number:
-        push(link, patch, list(boards))
-    # Also if no board needs it: a user may have requested another patch, and then pressed Ctrl-C.
+        push(link, patch, list(nodes))
+    # Also if no node needs it: a user may have requested another patch, and then pressed Ctrl-C.
     link.admin_request(ADMIN_PATCH, patch.number, ANSWER_S)
     leader = link.wait_leader(ANSWER_S)
     for node in sorted(waiting, key=lambda node: node == leader):
         try:
             rolling(link, [_RadioTarget(link, node, patch.number)], on_progress)
-            if read_firmware(link, node) != (patch.number, boards[node].hashes):
+            if read_firmware(link, node) != (patch.number, nodes[node].hashes):
                 text = "node %d fails with this, and runs without it: 'raftnow logs' says why"
                 raise BoardError(text % node)
         except BoardError:
-            # the other boards do not get it
-            link.admin_request(ADMIN_PATCH, boards[node].patch, ANSWER_S)
+            # the other nodes do not get it
+            link.admin_request(ADMIN_PATCH, nodes[node].patch, ANSWER_S)
             raise
 
 
@@ -75,7 +73,7 @@ def read_firmware(link: Link, node: int) -> Firmware | None:
 
 
 def make(hashes: bytes, root: Path = build.ROOT) -> PackedApp:
-    """What boards whose firmware has these `hashes` lack of the sources in `root`; its number is 0
+    """What nodes whose firmware has these `hashes` lack of the sources in `root`; its number is 0
     if they lack nothing. Raises BoardError if that takes a cable."""
     known = {hashes[at : at + _HASH_SIZE] for at in range(0, len(hashes), _HASH_SIZE)}
     changed = [
@@ -121,7 +119,7 @@ def needed_at_start(root: Path) -> set[str]:
 
 
 class _RadioTarget:
-    """A board for tools.boards.update.rolling."""
+    """A node for tools.boards.update.rolling."""
 
     def __init__(self, link, node, number):
         self.node = node

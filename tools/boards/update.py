@@ -37,7 +37,7 @@ def rolling(link: Link, boards, on_progress):
     installs the firmware, restarts the board, and returns its id. Raises BoardError if a board does
     not come back. The boards after it are unchanged, and this can be called again.
     """
-    voters = [board for board, role in link.members().items() if role == VOTER]
+    voters = [node for node, role in link.members().items() if role == VOTER]
     waiting = list(boards)
     done = []
     while waiting:
@@ -69,9 +69,9 @@ def _check(link, voters):
 
     def silent():
         now_ms = link.now_ms()
-        boards = link.client.nodes
+        nodes = link.client.nodes
         return [
-            n for n in voters if n not in boards or now_ms - boards[n].last_seen_ms > REACHABLE_MS
+            n for n in voters if n not in nodes or now_ms - nodes[n].last_seen_ms > REACHABLE_MS
         ]
 
     if not link.run(lambda: not silent(), READ_S):
