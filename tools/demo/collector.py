@@ -77,7 +77,9 @@ class SimulatedCollector(Collector):
             self._show_at_s = now_s + EVERY_MS / 1000
             state = SimulationState(int(self._world.now_ms), speed, nodes)
             for subscriber in self._subscribers:
-                self._tell(state.datagram(self._authenticator, subscriber.name), subscriber.address)
+                self._send_to(
+                    state.datagram(self._authenticator, subscriber.name), subscriber.address
+                )
 
     def _subscribe(self, subscriber, stays, now_ms):
         if subscriber not in self._subscribers:
