@@ -122,10 +122,8 @@ def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
 
 def _is_ack_overdue(raft: "Raft", follower: "Progress") -> bool:
     """True if the frame that asked for its ack, or the ack itself, seems to be lost."""
-    return (
-        follower.is_ack_pending
-        and raft.now_ms - follower.ack_requested_ms >= raft.settings.heartbeat_ms // 2
-    )
+    waited_ms = raft.now_ms - follower.ack_requested_ms
+    return follower.is_ack_pending and waited_ms >= raft.settings.heartbeat_ms // 2
 
 
 def _add_voters_for_quorum(raft: "Raft", mask: int) -> int:
@@ -210,11 +208,8 @@ class AckState:
 def note_append(raft: "Raft", message: "Message") -> None:
     """An AppendEntries of this term's leader has come: our next ack names it."""
     ack_state = raft.ack_state
-    if (
-        message.sender == ack_state.leader
-        and message.epoch == ack_state.epoch
-        and message.seq < ack_state.seq
-    ):
+    is_same_epoch = message.sender == ack_state.leader and message.epoch == ack_state.epoch
+    if is_same_epoch and message.seq < ack_state.seq:
         return  # a late copy
     ack_state.leader = message.sender
     ack_state.epoch = message.epoch

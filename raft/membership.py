@@ -243,10 +243,9 @@ def adjust_voters(raft: "Raft") -> None:
             ready.append(peer)
     if not ready:
         return
+    remove_ms = raft.settings.remove_ms
     for peer in configuration.voters:
-        if peer != raft.identity and member_timers.is_silent_for(
-            raft, peer, raft.settings.remove_ms
-        ):
+        if peer != raft.identity and member_timers.is_silent_for(raft, peer, remove_ms):
             _try_change_role(raft, peer, REMOVED)
             return
     voters = len(configuration.voters)

@@ -95,11 +95,8 @@ class ReadQueue:
         """The leader's answer."""
         for read in self._reads:
             is_asked = read.request == message.request and read.leader == message.src
-            if (
-                is_asked
-                and message.dst_epoch == self.raft.epoch
-                and self.raft.is_addressee(message)
-            ):
+            is_for_us = message.dst_epoch == self.raft.epoch and self.raft.is_addressee(message)
+            if is_asked and is_for_us:
                 read.index = message.index
                 read.term = message.term
         self.tick()
