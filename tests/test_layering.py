@@ -1,6 +1,7 @@
 """What board code may import and write. `lint-imports` checks the layers (pyproject.toml)."""
 
 import ast
+import collections
 import graphlib
 import io
 import re
@@ -174,3 +175,32 @@ def test_code_between_steps_changes_the_core_only_through_the_replica():
     paths += [*ROOT.glob("firmware/gateway/*.py"), *ROOT.glob("firmware/apps/*runner.py")]
     for path in paths:
         assert unnoticed_changes(path.read_text()) == [], "%s: use Replica.for_update" % path.name
+
+
+def duplicate_classes(sources: dict[str, str]) -> dict[str, list[str]]:
+    """Return {class name: files} for each name that more than one of `sources` defines."""
+    files = collections.defaultdict(list)
+    for file, text in sources.items():
+        for node in ast.parse(text).body:
+            if isinstance(node, ast.ClassDef):
+                files[node.name].append(file)
+    return {name: found for name, found in files.items() if len(found) > 1}
+
+
+def test_no_two_classes_share_a_name():
+    # A fake has to carry the name of the real API that it replaces.
+    fakes = re.compile(r"/fakes/|^rigs/ram/replay\.py$|^tools/demo/browser_aes\.py$")
+    folders = (*FOLDERS, "host_ui", "tools", "rigs", "examples", "tests")
+    paths = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
+    sources = {
+        name: path.read_text()
+        for path in [*paths, *ROOT.glob("raftnow/*.py")]
+        if not fakes.search(name := path.relative_to(ROOT).as_posix())
+        and not path.name.startswith("test_")
+    }
+    assert duplicate_classes(sources) == {}, "give each class a name that says what it is"
+
+
+def test_a_duplicate_class_is_found():
+    sources = {"a.py": "class A: ...\nclass B: ...", "b.py": "class A: ...\nB = 1"}
+    assert duplicate_classes(sources) == {"A": ["a.py", "b.py"]}
