@@ -106,7 +106,7 @@ def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
     monkeypatch.setattr(commands, "is_running", lambda path: False)
     assert "holds a string" not in raftnow("set", "light", "on")[1]
     code, told = raftnow("set", "light", "0")
-    assert code == 0 and "for a number, delete it first" in told
+    assert code == 0 and "for an integer, delete it first" in told
     assert raftnow("delete", "light")[0] == 0
     assert "holds a string" not in raftnow("set", "light", "0")[1]
 
@@ -261,7 +261,7 @@ def test_every_command_that_a_message_or_document_advises_exists():
         "git",
         "grep",
         "-hoE",
-        "['`]raftnow [a-z]+( [a-z]+)?",
+        "['`]raftnow [a-z]+( [a-z][a-z-]*)?",
         "--",
         "*.py",
         "*.md",

@@ -149,7 +149,7 @@ def test_names_strings_and_a_full_store(open_window, qtbot):
         there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "on"}
         for node in range(5):
             qtbot.waitUntil(lambda b=node: column(one, b) == there)
-        assert "not a number" in do(one, qtbot, "add", "lamp", 1)
+        assert "not an integer" in do(one, qtbot, "add", "lamp", 1)
         assert "the store is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
         one.form.what.setCurrentText("set")
