@@ -78,7 +78,7 @@ def calls_for(writes):
     testbed = Testbed(1)
     testbed.boot(1)
     testbed.run(1000)
-    asked, called = testbed[1].driver, []
+    asked, called = testbed[1].driver.replica, []
     answered = []
     for count in (1, writes):  # the first one opens the session
         called.clear()
