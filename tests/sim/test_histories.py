@@ -48,7 +48,7 @@ def test_the_history_has_all_requests_and_answers():
         "b3 cas 1 35 36 mismatch",
         'b1 set "größe" "on" committed',
         'b1 cas "k" nothing 3 committed',
-        'b2 add "größe" 4 not-a-number',
+        'b2 add "größe" 4 not-an-integer',
         'b2 delete "größe" committed',
         "b%d set 0 7 indeterminate" % others[0],
         'b2 read all = 0=-5 1=34 2=0 3=0 4=0 "k"=3',
