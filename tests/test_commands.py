@@ -156,10 +156,9 @@ def test_a_file_with_an_old_code_page_takes_all_that_is_printed(tmp_path):
 
 
 def test_commands_print_only_with_the_safe_function():
+    unsafe = r"(?<![.\w])print\(|typer\.s?echo|from typer import .*echo|(?<!formatter)\.write\("
     for path in (ROOT / "tools" / "cli").glob("*.py"):
-        assert not re.search(
-            r"(?<![.\w])(print|echo)\(|(?<!formatter)\.write\(", path.read_text()
-        ), path.name
+        assert not re.search(unsafe, path.read_text()), path.name
 
 
 @pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])

@@ -30,7 +30,7 @@ def test_on_micropython(module):
 
 
 def test_a_failure_is_noticed():
-    done = run_portable("table")
+    done = run_portable("network")
     assert done.returncode == 1 and "0 passed, 0 failed" in done.stdout
 
 
