@@ -58,12 +58,12 @@ class Terminal(App):
 
     def compose(self):
         self._state = Label("looking for the nodes …", id="state", markup=False)
-        self._nodes = DataTable(cursor_type="none", zebra_stripes=True, cell_padding=0)
+        self._table = DataTable(cursor_type="none", zebra_stripes=True, cell_padding=0)
         self._event_log = RichLog(wrap=False, max_lines=1000, auto_scroll=True)
         self._line = Input(
             placeholder="For example type:election node:4, or a word. Then press Enter"
         )
-        yield from (self._state, self._nodes, self._event_log, self._line, Footer())
+        yield from (self._state, self._table, self._event_log, self._line, Footer())
 
     def on_mount(self):
         self.set_interval(POLL_S, self._poll)
@@ -105,16 +105,16 @@ class Terminal(App):
         for node_id in nodes:
             for column, text in enumerate(_row(model, node_id, keys)):
                 if column not in hidden:
-                    self._nodes.update_cell(str(node_id), str(column), text)
+                    self._table.update_cell(str(node_id), str(column), text)
 
     def _lay_out(self, nodes, names, widths, hidden):
         """Create the table, with a row for each node. It can be scrolled."""
-        self._nodes.clear(columns=True)
+        self._table.clear(columns=True)
         for column, (name, width) in enumerate(zip(names, widths, strict=True)):
             if column not in hidden:
-                self._nodes.add_column(Text(name), key=str(column), width=width)  # no markup
+                self._table.add_column(Text(name), key=str(column), width=width)  # no markup
         for node in nodes:
-            self._nodes.add_row(*("" for _ in self._nodes.columns), key=str(node))
+            self._table.add_row(*("" for _ in self._nodes.columns), key=str(node))
 
     def on_app_blur(self, event):
         """Do not dim the keys while another window has the focus."""

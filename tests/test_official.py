@@ -70,7 +70,7 @@ def test_a_leader_stays_leader_when_the_ticks_wrap():
 
 
 def test_a_failure_is_noticed():
-    assert "0 passed, 0 failed" in run("run", "table")
+    assert "0 passed, 0 failed" in run("run", "network")
     with pytest.raises(ProgramError, match="ImportError"):
         run("no_such_module")
 
