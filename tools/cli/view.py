@@ -62,7 +62,7 @@ def demo(
     modules = {app.stem: app.read_bytes()} if app else {}
     viewer = None if plain else import_viewer()
     gateway = gateway_settings_at(broker) if broker else {}
-    with make(nodes=nodes, port=port, apps=modules, seed=seed or None, gateway=gateway) as running:
+    with make(nodes=nodes, port=port, app=modules, seed=seed or None, gateway=gateway) as running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (nodes, cluster.port))
         raftnow = "raftnow" if shutil.which("raftnow") else sys.argv[0]
