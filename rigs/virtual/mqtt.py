@@ -107,13 +107,13 @@ class MqttUser(MqttClient):
         self._number += 1
         topic = (self._base + "store/%s/set" % key).encode()
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
-        self._say(0x32, body + b"\0" + text.encode())
+        self._enqueue(0x32, body + b"\0" + text.encode())
 
     def process(self, seconds=0.0):
         """Hear what the broker says for so long."""
         end = time.monotonic() + seconds
         while True:
-            heard = self.turn(self._now_ms())
+            heard = self.poll(self._now_ms())
             if heard is not None:
                 topic, data, _ = heard
                 self.told.setdefault(topic.removeprefix(self._base), []).append(data.decode())
