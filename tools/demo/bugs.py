@@ -199,20 +199,20 @@ BUGS = {
     "double-vote": Bug(
         "campaigns in a term in which it has voted for another node",
         "one vote per term",
-        ("stands in a term in which it has voted for another",),
+        ("a node campaigns in a term in which it has already voted",),
         _leader_dies,
         SOON,
     ),
     "forget-vote": Bug(
         "does not save its vote to flash, and forgets it when it restarts",
         "one vote per term",
-        ("the vote is not written",),
+        ("the vote is not persisted",),
         _reboots,
     ),
     "lost-writes": Bug(
         "says that its log is on flash, but saves nothing",
         "leader completeness",
-        ("entries are not written",),
+        ("entries are not persisted",),
         _loses_a_write,
     ),
     "old-commit": Bug(
@@ -226,7 +226,7 @@ BUGS = {
     "stale-read": Bug(
         "goes on as leader when it is cut off, and answers reads without asking the others",
         "linearizable reads",
-        ("a read needs no majority", "a leader without a majority goes on"),
+        ("a read needs no majority", "a leader without a quorum stays leader"),
         _answers_alone,
     ),
     "wrong-sum": Bug(
