@@ -44,7 +44,7 @@ help: ## show this list
 demo: $(VENV)/base.installed $(if $(SCREEN),qt) ## try it without hardware; APP=file runs your app
 	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
-flash: $(VENV)/flash.installed ## make a cluster of the nodes on USB; APP=file, PORT=one serial port
+flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
 	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS)
 
 viewer: qt ## show your cluster in the desktop viewer

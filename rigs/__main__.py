@@ -22,7 +22,7 @@ def report(result: dict) -> NoReturn:
 
 @group.command()
 def sim(
-    seed: Annotated[int, typer.Option(help="The same number gives exactly the same run.")] = 1,
+    seed: Annotated[int, typer.Option(help="The same seed gives exactly the same run.")] = 1,
     nodes: Annotated[
         int, typer.Option(min=0, max=20, help="The number of nodes; 0: the seed chooses.")
     ] = 0,
@@ -32,9 +32,9 @@ def sim(
         str, typer.Option(help="Only these kinds of faults, for example: replays,loss")
     ] = "",
 ):
-    """One run of the simulator, with random faults and all checks.
+    """Run the simulator once, with random faults and all checkers.
 
-    With --only replays --seconds 3600, an attacker plays back old frames for an
+    With --only replays --seconds 3600, an attacker replays old frames for an
     hour. The last line is a JSON object.
     """
     from rigs import app_runs
@@ -58,9 +58,9 @@ def fuzz(
         int, typer.Option(min=0, help="The seed of the first run; 0: a new one each time.")
     ] = 0,
 ):
-    """Many runs of the simulator with random faults, until one breaks a rule of Raft.
+    """Run the simulator with many seeds, until an invariant is violated.
 
-    With 100 runs or more, every kind of event must happen in 30 % of them. The
+    With 100 runs or more, every kind of event must occur in 30 % of them. The
     last line is a JSON object.
     """
     from rigs import app_runs
@@ -77,7 +77,7 @@ def shrink(
     seconds: Annotated[float, typer.Option(min=1, help="As in that run.")] = 30,
     limit: Annotated[float, typer.Option(min=1, help="Stop trying after this many seconds.")] = 600,
 ):
-    """Make a short scenario of a run that failed, and print it."""
+    """Reduce a failing fuzz run to a short scenario, and print it."""
     from rigs import shrink as shrinker
 
     try:
@@ -91,7 +91,7 @@ def explore(
     states: Annotated[int, typer.Option(min=1, help="Stop after this many states.")] = 1_500_000,
     seconds: Annotated[float, typer.Option(min=1, help="Stop after this many seconds.")] = 600,
 ):
-    """Try every state that three nodes can reach, up to a limit.
+    """Visit every state that three nodes can reach, up to a limit.
 
     The last line is a JSON object.
     """
@@ -104,9 +104,9 @@ def explore(
 def mutants(
     only: Annotated[str, typer.Option(help="Only those with this text in their name.")] = "",
 ):
-    """Put known bugs into the core, one at a time: the tests must notice each.
+    """Apply known bugs one at a time: the tests must detect each.
 
-    It prints a line for each bug. The last line is a JSON object.
+    It prints a line for each mutant. The last line is a JSON object.
     """
     from raftnow.tools.sim.mutants import CatalogueError
     from rigs.mutants.campaign import mutants as run
@@ -173,7 +173,7 @@ def soak(
         bool, typer.Option("--calm", help="Without faults: then the leader must not change.")
     ] = False,
 ):
-    """Test virtual boards with random faults, and check all answers to clients.
+    """Run virtual boards with random faults, and check the clients' history.
 
     It prints a line for each fault. The last line is a JSON object.
     """
@@ -188,12 +188,11 @@ def mqtt(
     minutes: Annotated[
         float, typer.Option(min=0, help="Let router and broker fail instead, for this long.")
     ] = 0,
-    seed: Annotated[int, typer.Option(help="It decides how these fail.")] = 1,
+    seed: Annotated[int, typer.Option(help="The seed for those failures.")] = 1,
 ):
-    """Test virtual boards with a real MQTT broker, while the node that uses it loses power.
+    """Test virtual boards with Mosquitto, while the active gateway loses power.
 
-    This needs the program mosquitto. It prints a line for each fault. The last
-    line is a JSON object.
+    It prints a line for each fault. The last line is a JSON object.
     """
     from rigs.virtual import mqtt as mqtt_rig
 
@@ -206,7 +205,7 @@ def mqtt(
 
 @group.command()
 def home_assistant(
-    hass: Annotated[str, typer.Option(help="The program of Home Assistant.")] = "hass",
+    hass: Annotated[str, typer.Option(help="Home Assistant's executable.")] = "hass",
     seconds: Annotated[
         float, typer.Option(min=0, help="Leave it running for this many seconds, to look at it.")
     ] = 0,

@@ -25,7 +25,7 @@ from raftnow.tools.sim.faults import LIVENESS_MS, RandomFaults, demand, settle
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from raftnow.tools.sim.world import CLUSTER
 
-EVERY = 30  # one seed in so many is such a run
+EVERY = 30  # one seed in this many is such a run
 FIRST_SEED = 25  # odd, so that none of them replaces a run with an endurance phase
 TIMERS = (
     "app_backoff",
@@ -122,7 +122,7 @@ class _ObservedBroker(MemoryBroker):
 
 
 class _Node(LiveNode):
-    """A node with a router in memory. It tells its world which timers expire."""
+    """A node with an in-memory router. It reports expired timers to its world."""
 
     world: "FuzzedWorld"
 
@@ -158,7 +158,7 @@ class _Node(LiveNode):
         return self.alive and self._gateway.is_appointed()
 
     def _on_verdict(self, is_healthy: bool, now_ms: int) -> None:
-        """The leader has decided whether to keep the gateway."""
+        """Observe the leader's decision whether to keep the active gateway."""
         leader, note = self._gateway, self.world.note
         if is_healthy or not leader._appointee:
             return
@@ -183,7 +183,7 @@ class _Node(LiveNode):
         self._has_connected = True
 
         def on_close(_) -> None:
-            # In these outages nobody else ends the connection: the gateway has given up on it.
+            # In these outages the peer does not close the connection, so the gateway has timed out.
             if self.alive and self._gateway._own_report == gateway.NO_BROKER:
                 world.note("broker_connect", not stream.sent_ms)
                 world.note("broker_ping", stream.is_stalled)
@@ -239,7 +239,7 @@ class FuzzedWorld(AppWorld):
 
     def play(self) -> None:
         """Play the second phase in a repaired cluster. Raises Violation."""
-        self.run(LIVENESS_MS)  # the orders to run the apps of the first phase end
+        self.run(LIVENESS_MS)  # pending admin requests from the first phase finish
         for app in ("raises", "resets"):
             self._demand_app("good")
             self._push_app(app)
@@ -267,7 +267,9 @@ class FuzzedWorld(AppWorld):
         settle(self)
 
     def _answer(self, reading, code, driver) -> None:
-        """The linearizability checker does not know the writes of apps and of the gateway."""
+        """Skip the keys that apps and the gateway write: the linearizability checker does not see
+        those writes.
+        """
         super()._answer(reading, code, driver)
         if reading.values is not None:
             reading.values.pop(_APP_KEY, None)
@@ -297,7 +299,7 @@ class FuzzedWorld(AppWorld):
             self.partition([named, [node_id for node_id in self.nodes if node_id not in named]])
 
     def _tick(self, _=None) -> None:
-        """What the broker's other clients do each second."""
+        """Publish what the broker's other clients send each second."""
         self.at(self.now_us + 1000 * _TICK_MS, self._tick, None)
         if self.failed_gateway:
             facts = "the gateway of node %d has raised an exception" % self.failed_gateway
@@ -331,7 +333,7 @@ class FuzzedWorld(AppWorld):
 
 
 def plan_of(seed: int) -> tuple[int, str]:
-    """The item of PLANS for a run."""
+    """Return the item of PLANS for this seed."""
     return PLANS[seed // EVERY % len(PLANS)]
 
 

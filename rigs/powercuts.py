@@ -1,9 +1,10 @@
-"""Cuts the power at every operation of the journal's flash, and in the middle of it.
+"""The power-cut sweep: cut the power before and during every flash operation of the journal.
 
 A run records everything that a node writes to its journal. For each flash operation, `check_run`
-makes the flash that a power cut before or during it would have left. A node must be able to
-restart on that, without losing anything that was synced. It then goes on, up to a next power cut.
-At the end of the run, the flash is damaged as no power cut can do it: the journal must notice that.
+reconstructs the flash contents that a power cut would have left. A node must restart from them
+without losing anything that was synced, and then continues until the next power cut. At the end of
+the run, the flash is corrupted in ways that no power cut can cause, and the journal must detect
+that.
 """
 
 import time
@@ -23,11 +24,11 @@ from raftnow.tools.sim.workers import workers
 # The recorded events: (kind, number, bytes).
 _PROGRAM = 1
 _ERASE = 2
-_STATE = 3  # a new state: after a power cut, the node may find it or an earlier one
-_SYNCED = 4  # the newest state is synced: from now on, the node must find it
-_CHECKPOINT = 5  # the power is cut only after this event: before it, the flash is filled
+_STATE = 3  # a new state: after a power cut, the node may recover it or an earlier one
+_SYNCED = 4  # the newest state is synced: from now on, the node must recover it
+_CHECKPOINT = 5  # power cuts start after this event; the events before it fill the flash
 NO_SNAPSHOT = Snapshot(0, 0, b"")
-_DAMAGES = 6  # at the end of a run, the flash is damaged in so many ways, one at a time
+_DAMAGES = 6  # corruptions that are tried at the end of a run, one at a time
 _AGAIN = "make powercuts SEED=%d SEEDS=1"
 
 
@@ -36,10 +37,10 @@ class DataLost(Exception):
 
 
 class JournalOnFlash:
-    """A flash chip `chip` with a journal."""
+    """An in-memory flash chip that holds a journal."""
 
     sectors = 8
-    past = 60  # at most so many actions fill the flash first
+    past = 60  # at most this many actions fill the flash first
     actions = 8  # the power is cut during these
     again = 2  # further power cuts after the first one
 
@@ -47,13 +48,13 @@ class JournalOnFlash:
         self.chip = chip
 
     def open(self):
-        """The journal's storage, with what is on the chip."""
+        """Open the journal's storage on the chip's current contents."""
         from raftnow.firmware.storage.ring_storage import RingStorage
 
         return RingStorage(self.chip)
 
     def damage(self, rng):
-        """Flip a bit or destroy a sector; returns what was done."""
+        """Flip a bit or destroy a sector, and return a description of the corruption."""
         chip = self.chip
         used = [s for s in range(chip.sectors) if chip.image[s * SECTOR + 12] not in (0, 0xFF)]
         sector = rng.pick(used or [0])
@@ -73,8 +74,8 @@ class JournalOnFlash:
         return "a bit of byte %d of sector %d flips" % (at % SECTOR, sector)
 
 
-def text_of(found):
-    """A short text for a `firmware.storage.journal.Recovered`; it differs if anything differs."""
+def summarize(found):
+    """Return a short summary of a `Recovered` journal, which differs if any field differs."""
     crc = 0
     for term, kind, data in found.entries:
         crc = crc32(data, crc32(b"%d %d" % (term, kind), crc))
@@ -93,28 +94,28 @@ def text_of(found):
 
 
 class JournalUser:
-    """Uses a journal as a node's driver does, in random order. Calls `tell(kind, text)` for each
-    new state.
+    """Uses a journal as the driver does, with operations in random order.
 
-    What it finds on `medium` must be one of `states`. Raises DataLost.
+    It calls `report(kind, text)` for each new state. The state that it recovers from `medium` must
+    be one of `states`; otherwise it raises DataLost.
     """
 
-    def __init__(self, medium, rng, tell, states):
+    def __init__(self, medium, rng, report, states):
         self._rng = rng
-        self._tell = tell
+        self._tell = report
         self._journal = Journal(medium.open())
         try:
             self.known = self._journal.recover()
         except JournalDamaged as error:
             raise DataLost("damaged: %s" % error)
-        text = text_of(self.known)
+        text = summarize(self.known)
         if text not in states:
             raise DataLost("%s, not %s" % (text, " or ".join(states)))
-        tell(_STATE, text)
-        tell(_SYNCED, "")
+        report(_STATE, text)
+        report(_SYNCED, "")
 
     def _will_be_known(self):
-        self._tell(_STATE, text_of(self.known))
+        self._tell(_STATE, summarize(self.known))
 
     def boot(self):
         """Write what a driver writes before it sends its first frame."""
@@ -129,7 +130,7 @@ class JournalUser:
         self._sync()
 
     def act(self):
-        """Do one random thing. Raises OSError if the flash is full or bad."""
+        """Perform one random operation. Raises OSError if the flash is full or faulty."""
         rng = self._rng
         entries = self.known.entries
         how = rng.below(10)
@@ -205,11 +206,10 @@ class JournalUser:
         self._tell(_SYNCED, "")
 
 
-def use_journal(medium, rng, tell, states, actions):
-    """Switch a node on, and let it do so many `actions`. It restarts now and then, and when its
-    flash fails."""
+def use_journal(medium, rng, report, states, actions):
+    """Boot a node and perform `actions` operations, with restarts at random and after errors."""
     while actions > 0:
-        member = JournalUser(medium, rng, tell, states)
+        member = JournalUser(medium, rng, report, states)
         try:
             member.boot()
             while actions > 0:
@@ -220,11 +220,11 @@ def use_journal(medium, rng, tell, states, actions):
         except OSError:
             actions -= 1
         # The last write may or may not be complete: the restart shows it.
-        states = tell.states
+        states = report.states
 
 
 class EventRecorder:
-    """Records `events`: it is the `log` of a chip, and the `tell` of a JournalUser."""
+    """Records `events`. It serves as a chip's `log` and as a JournalUser's `report` callback."""
 
     def __init__(self):
         self.events = []
@@ -240,7 +240,7 @@ class EventRecorder:
 
 
 def follow(states, kind, text):
-    """Update `states`, the states that a node may find after a power cut."""
+    """Update `states`, the states that a node may recover after a power cut."""
     if kind == _STATE:
         states.append(text)
     elif kind == _SYNCED:
@@ -248,7 +248,7 @@ def follow(states, kind, text):
 
 
 def record_run(make, seed):
-    """Let a node use its journal, as `seed` says. Returns (bad sectors, events)."""
+    """Run the workload of `seed` on a journal, and return (bad sectors, events)."""
     rng = Rng(seed)
     bad = set([s for s in range(make.sectors) if rng.one_in(40)][:2])
     recorder = EventRecorder()
@@ -256,7 +256,7 @@ def record_run(make, seed):
     chip.log = recorder
     chip.bad = bad
     medium = make(chip)
-    recorder(_STATE, text_of(Recovered()))
+    recorder(_STATE, summarize(Recovered()))
     use_journal(medium, rng, recorder, recorder.states, rng.below(make.past))
     recorder(_CHECKPOINT, "")
     use_journal(medium, rng, recorder, recorder.states, make.actions)
@@ -264,7 +264,7 @@ def record_run(make, seed):
 
 
 class PowerCutChecker:
-    """Cuts the power again and again in a recorded run."""
+    """Replays a recorded run, and checks recovery from a power cut at each flash operation."""
 
     def __init__(self, make, seed, bad):
         self._make = make
@@ -279,7 +279,7 @@ class PowerCutChecker:
         self.cuts = 0
 
     def observe(self, kind, number, data):
-        """The next event. Raises DataLost."""
+        """Process the next recorded event. Raises DataLost."""
         if kind == _CHECKPOINT:
             self._counts = True
         elif kind == _STATE or kind == _SYNCED:
@@ -297,18 +297,22 @@ class PowerCutChecker:
             do(self._image, operation)
 
     def end(self):
-        """After the run: the journal must notice damage, and a new node must be able to start on
-        this flash. Raises DataLost."""
+        """Check that the journal detects corruption, and that a new node can then start on the
+        flash.
+
+        Raises:
+            DataLost: One of these checks failed.
+        """
         # If the journal had only one sector, it may look empty: the node's mark in NVS shows that
         # it is not new.
-        good = (self._states[-1], text_of(Recovered()))
+        good = (self._states[-1], summarize(Recovered()))
         for _ in range(_DAMAGES):
             self._trial[:] = self._image
             medium = self._make(MemoryFlash(image=self._trial))
             what = medium.damage(self._rng)
             journal = Journal(medium.open())
             try:
-                text = text_of(journal.recover())
+                text = summarize(journal.recover())
                 if text not in good:
                     raise DataLost("%s: %s, not %s" % (what, text, good[0]))
             except JournalDamaged:
@@ -318,8 +322,9 @@ class PowerCutChecker:
                     raise DataLost("%s, and then no new node can start on this flash" % what)
 
     def _restart(self, states, weak, again):
-        """Switch on a node with the flash `_trial`, let it go on, and cut its power `again` more
-        times."""
+        """Boot a node from the flash image `_trial`, continue its workload, and cut its power
+        `again` more times.
+        """
         self.cuts += 1
         rng = self._rng
         self._base[:] = self._trial
@@ -351,8 +356,11 @@ class PowerCutChecker:
 
 
 def check_run(make, seed):
-    """Cut the power everywhere in the run of `seed`. Returns (flash operations, power cuts, what
-    was lost or None)."""
+    """Cut the power at every point of the run of `seed`.
+
+    Returns:
+        (flash operations, power cuts, a description of the lost data or None).
+    """
     bad, events = record_run(make, seed)
     checker = PowerCutChecker(make, seed, bad)
     lost = None
@@ -367,10 +375,13 @@ def check_run(make, seed):
     return checker.operations, checker.cuts, lost
 
 
-def run(seeds, first=1, tell=print):
-    """Check `seeds` runs, from seed `first` on, on all cores of this host. Returns a dict for JSON.
-    Under `ring`, `lost` counts the nodes that lost something that was synced; `false` counts
-    journals that reported damage after a mere power cut."""
+def run(seeds, first=1, report=print):
+    """Check `seeds` runs, starting at seed `first`, on all CPU cores.
+
+    Returns:
+        The JSON report. Under `ring`, `lost` counts the restarts that lost synced data, and `false`
+        counts the journals that reported corruption after a mere power cut.
+    """
     began = time.monotonic()
     counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
     with workers() as pool:
@@ -380,6 +391,6 @@ def run(seeds, first=1, tell=print):
             counts["cuts"] += cuts
             if text:
                 counts["false" if text.startswith("damaged") else "lost"] += 1
-                tell("seed %d: %s\n    %s" % (seed, text, _AGAIN % seed))
+                report("seed %d: %s\n    %s" % (seed, text, _AGAIN % seed))
     counts["seconds"] = round(time.monotonic() - began, 1)
     return {"ok": not counts["lost"] + counts["false"], "ring": counts}

@@ -1,12 +1,13 @@
-"""Runs MicroPython in this process: `python -I -S run_micropython.py WHEEL MODULES ARGUMENTS...`.
+"""Run MicroPython in this process: `python -I -S run_micropython.py WHEEL MODULES ARGUMENTS...`.
 
-WHEEL is the folder of the package `micropython_run`. MODULES is a file, or "". It is put into
-memory outside the heap, like frozen modules in a chip's flash. The program gets its address and
-size as its last arguments.
+WHEEL is the folder of the package `micropython_run`. MODULES is a file, or "". It is loaded into
+memory outside the heap, like frozen modules in a chip's flash, and the script receives its address
+and size as its last two arguments.
 
 SIGUSR2 raises KeyboardInterrupt between two bytecodes, as Ctrl-C does on a chip. The Unix port's
-own handler of SIGINT raises it at once, even in the garbage collector, whose heap then stays
-locked."""
+own SIGINT handler raises it immediately, even inside the garbage collector, which leaves the heap
+locked.
+"""
 
 import ctypes
 import signal

@@ -1,9 +1,10 @@
-"""Makes a short scenario of a failing run of the fuzzer.
+"""Reduce a failing fuzz run to a short scenario.
 
-First the run is written as lines of a scenario (`World.transcript`). Then lines are removed, many
-at a time and later fewer, as long as the same property still breaks (ddmin by Zeller and
-Hildebrandt, 2002). Timeouts, loss and delay depend on the seed and on all frames before: so each
-attempt tries several seeds."""
+The run is first transcribed as scenario commands (`World.transcript`). Then ever smaller groups of
+commands are removed, as long as the same invariant is still violated (ddmin; Zeller and
+Hildebrandt, 2002). Timeouts, loss and delay depend on the seed and on all earlier frames, so each
+attempt tries several seeds.
+"""
 
 import textwrap
 import time
@@ -17,18 +18,23 @@ from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
 from raftnow.tools.sim.world import BOOT_SPREAD_MS
 
 LIMIT_S = 600
-_SLACK_US = 1_000_000  # with fewer lines, the property may break this much later
+_SLACK_US = 1_000_000  # with fewer commands, the violation may occur this much later
 _SEEDS = 4  # seeds that are tried for each attempt
 _WIDTH = 96
 
 
 class NotShrunk(Exception):
-    """The run cannot be shrunk; the text says why."""
+    """The run cannot be shrunk. The message says why."""
 
 
 class _Failure:
-    """A violation and the scenario that shows it: `options` of its first line, `actions` [(time_us,
-    line)], and whether everything is repaired at the end (`settles`)."""
+    """A violation and the scenario that reproduces it.
+
+    Attributes:
+        options: The options of the scenario's first command.
+        actions: [(time_us, command)].
+        settles: Whether all faults are healed at the end.
+    """
 
     def __init__(self, options, actions, settles, violation):
         self.options = options
@@ -37,8 +43,9 @@ class _Failure:
         self.violation = violation
 
     def breaks(self, options=None, actions=None, seeds=1):
-        """Try these options and actions instead, with up to `seeds` seeds. If the same property
-        breaks, keep them and return True."""
+        """Try these options and actions with up to `seeds` seeds. If the same invariant is
+        violated, keep them and return True.
+        """
         options = options or self.options
         actions = self.actions if actions is None else actions
         for more in range(seeds):
@@ -51,12 +58,12 @@ class _Failure:
         return False
 
     def _played(self, options, actions):
-        """(Violation or None, the actions before it)"""
+        """Play the scenario, and return (the Violation or None, the actions before it)."""
         runner, done = ScenarioRunner(), []
         try:
             run_line(runner, nodes_line(options))
         except CommandError:
-            return None, done  # a setting is missing that another one needs
+            return None, done  # a setting that another one depends on was removed
 
         def go():
             for action in actions:
@@ -74,7 +81,7 @@ class _Failure:
         return campaign.broken_in(runner.world, go), done
 
     def text(self, seed):
-        """The scenario as text."""
+        """Return the text of the scenario file."""
         violation = self.violation
         moral = "Moral: (say it) %s: %s" % (violation.property, violation.facts)
         lines = ["# Seed %d: %s" % (seed, violation.property), "#"]
@@ -94,7 +101,7 @@ class _Failure:
 
 
 def nodes_line(options):
-    """The first line of a scenario, for a World with these options."""
+    """Return the first command of a scenario, for a World with these options."""
     options = dict(options)
     words = ["nodes", "%d" % options.pop("nodes")]
     if not options.pop("joined", True):
@@ -106,17 +113,19 @@ def nodes_line(options):
 def shrink(
     seed, nodes=0, seconds: float = campaign.FAULTS_S, limit_s: float = LIMIT_S, on_progress=None
 ):
-    """The text of a short scenario that breaks the same property as the run of `seed`.
+    """Return a short scenario that violates the same invariant as the run of `seed`.
 
-    `limit_s`: stop trying after this time. Raises NotShrunk if the run breaks no property, or does
-    not break it as a scenario.
+    The search stops after `limit_s` seconds.
+
+    Raises:
+        NotShrunk: The run violates no invariant, or does not when it is played as a scenario.
     """
     on_progress = on_progress or (lambda text: None)
     until_s = time.monotonic() + limit_s
     scenario = _told(seed, nodes, seconds)
     on_progress("%d actions: %s" % (len(scenario.actions), scenario.violation))
     if not scenario.breaks():
-        raise NotShrunk("seed %d breaks a property, but not if it is played as a scenario" % seed)
+        raise NotShrunk("seed %d violates an invariant, but not when played as a scenario" % seed)
     for tried in _smaller(scenario):
         if time.monotonic() > until_s:
             break
@@ -140,14 +149,15 @@ def _told(seed, nodes, seconds):
     if violation is not None:
         return _Failure(options, told, True, violation)
     if campaign.endurance_seconds(seed, seconds) and not campaign.run(seed, nodes, seconds)["ok"]:
-        text = "seed %d fails in its endurance phase, which is no scenario: use 'make sim'"
+        text = "seed %d fails in its endurance phase, which cannot be shrunk: use 'make sim'"
         raise NotShrunk(text % seed)
-    raise NotShrunk("seed %d breaks nothing: choose a seed that fails in 'make fuzz'" % seed)
+    raise NotShrunk("seed %d violates no invariant: choose a seed that fails in 'make fuzz'" % seed)
 
 
 def _smaller(scenario):
-    """What to try next: without all lines of one command; without a half of the lines, a quarter,
-    and so on; without single options."""
+    """Yield smaller candidates: without one kind of command; without a half of the commands, a
+    quarter, and so on; and without single options.
+    """
     commands = [line.split()[0] for _, line in scenario.actions]
     for command in sorted(set(commands), key=commands.count, reverse=True):
         yield {
@@ -157,7 +167,7 @@ def _smaller(scenario):
     while size:
         before = at = len(scenario.actions)
         while at > 0:
-            # Begin at the end: later lines depend on earlier ones.
+            # Start at the end, because later commands depend on earlier ones.
             at = max(0, min(at, len(scenario.actions)) - size)
             yield {"actions": scenario.actions[:at] + scenario.actions[at + size :]}
         if len(scenario.actions) == before:

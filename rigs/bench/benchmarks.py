@@ -1,5 +1,7 @@
-"""The benchmarks. Each returns a dict with a few results, and "rows", a list of dicts for a table.
-Its docstring explains the table."""
+"""The benchmarks. Each returns a dict of summary results, with a table under "rows".
+
+A benchmark's docstring is printed as the caption of its table.
+"""
 
 from statistics import median, quantiles
 
@@ -11,14 +13,16 @@ from rigs.bench.cluster import BenchCluster
 NODES = (3, 5, 7, 10, 15)
 LOSSES = (0.0, 0.05, 0.1, 0.2)
 _FAILOVERS = ((0.0, SPINS), (0.05, SPINS), (0.05, SLEEPS), (0.2, SPINS))  # loss, loop
-_GOAL_SIZE = 5  # the results with this number of nodes are compared with our goals
+_GOAL_SIZE = 5  # results for this cluster size are compared with the goals
 _IDLE_MS = 20_000
 
 
 def airtime(writes=100, nodes=NODES, losses=LOSSES):
-    """Airtime for each committed write, if each waits for the one before. `floor`: the least that
-    is possible, one data frame and the acks of a majority. `idle_share`: the share of the channel
-    that a cluster uses while nobody writes."""
+    """Airtime per committed write, with sequential writes.
+
+    `floor` is the minimum: one data frame and the acks of a majority. `idle_share` is the channel
+    utilization of an idle cluster.
+    """
     rows = []
     for count in nodes:
         for loss in losses:
@@ -49,9 +53,12 @@ def airtime(writes=100, nodes=NODES, losses=LOSSES):
 
 
 def latency(writes=200, nodes=NODES):
-    """Milliseconds until a write is answered at the leader, at a follower, and until all nodes
-    have applied it, without loss. `yardstick`: the least that is possible, one data frame, one
-    write to flash, the acks of a majority, and the processor's time for them."""
+    """Write latency in ms without loss: at the leader, at a follower, and until all nodes have
+    applied the write.
+
+    `yardstick` is the lower bound: one data frame, one flash write, the acks of a majority, and the
+    CPU time for them.
+    """
     rows = []
     for count in nodes:
         for loop in LOOPS:
@@ -78,8 +85,9 @@ def latency(writes=200, nodes=NODES):
 
 
 def _yardstick_us(cluster, nodes):
-    """The least time for a write at the leader, with frames as long as in a real write. The leader
-    reads an ack while the next one is on the air."""
+    """Return the lower bound for a write at the leader, with frames of real length. The leader
+    processes one ack while the next is being transmitted.
+    """
     cluster.lengths.clear()
     cluster.write(cluster.world.leader())
     cost = {name: part.us for name, part in TABLE.items()}
@@ -94,10 +102,12 @@ def _yardstick_us(cluster, nodes):
 
 
 def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, nodes=5):
-    """Writes that are committed per second, if all nodes together offer so many. `cap`: the limit
-    for airtime, percent. `busy`: writes that were rejected. `fairness`: writes of the node with the
-    fewest, divided by those of the node with the most. `reserve`: `full` if flash sectors were
-    erased before, `none` as after a long load; then the leader transfers leadership once."""
+    """Committed writes per second, for a given offered load across all nodes.
+
+    `cap` is the airtime limit in percent. `busy` counts rejected writes. `fairness` is the slowest
+    node's writes divided by the fastest node's. `reserve` is `full` if flash sectors were erased in
+    advance, and `none` as after a long load, when the leader transfers leadership once.
+    """
     rows = []
     for percent, reserve in ((30, "full"), (100, "full"), (30, "none"), (100, "none")):
         for rate in offered if reserve == "full" else offered[-3:]:
@@ -134,8 +144,11 @@ def _all_applied(cluster, index):
 
 
 def failover(deaths=1000, nodes=5, cases=_FAILOVERS):
-    """Milliseconds from the last frame of a leader that loses power to the next leader, and to the
-    next committed write. `split`: the share of elections that took more than one term."""
+    """Failover time in ms, from the last frame of a leader that loses power to the next leader and
+    to the next committed write.
+
+    `split` is the share of elections that took more than one term.
+    """
     rows = []
     for loss, loop in cases:
         cluster = BenchCluster(nodes, loss, loop=loop)
@@ -163,8 +176,9 @@ def failover(deaths=1000, nodes=5, cases=_FAILOVERS):
 
 
 def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
-    """Milliseconds for a write at a follower, while the leader transfers leadership (as before a
-    planned restart), and while it stays."""
+    """Write latency in ms at a follower, with and without a concurrent leadership transfer (as
+    before a planned restart).
+    """
     rows = []
     for loss in losses:
         cluster = BenchCluster(nodes, loss)
@@ -194,8 +208,11 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
 
 
 def jam(runs=10, nodes=5, seconds=10):
-    """For ten seconds, 90 % of all frames are lost, while all nodes write. `lost`: acknowledged
-    writes that are missing later. `leader`: milliseconds until there is a leader again."""
+    """Recovery from jamming: for ten seconds, 90 % of all frames are lost while all nodes write.
+
+    `lost` counts acknowledged writes that are missing afterwards. `leader` is the time in ms until
+    there is a leader again.
+    """
     leads, committed, lost = [], 0, 0
     for seed in range(1, runs + 1):
         cluster = BenchCluster(nodes, seed=seed)
@@ -223,9 +240,12 @@ def catch_up(
     repeats=3,
     absent=(1, 3),
 ):
-    """Seconds until nodes that were off have all data again, and the airtime for that. `missed`:
-    the writes that they missed. `strings`: long strings in the store. `nodes`: how many were
-    off. A node that missed more than the log keeps gets a snapshot."""
+    """Seconds and airtime until restarted nodes have caught up.
+
+    `missed` is the number of writes that they missed, `strings` the number of long strings in the
+    store, and `nodes` the number of nodes that were off. A node that is behind the compacted log
+    receives a snapshot.
+    """
     rows = []
     for missed, strings in distances:
         for count in absent:
@@ -264,14 +284,17 @@ def catch_up(
 
 
 def _idle_share(cluster, ms):
-    """The share of the channel that is used while nobody writes for `ms`."""
+    """Return the channel utilization over `ms` without writes."""
     return cluster.cost_us(lambda: cluster.world.run(ms), 1000 * ms)
 
 
 def site(writes=200, starts=40):
-    """Milliseconds until nodes that start together have a leader: the slowest of many starts, half
-    of them with 10 % loss. And milliseconds until a write is answered, at the leader and at other
-    nodes. `ratio`: how much slower a write is if 15 learners listen to five voters."""
+    """Start-up time and write latency of large clusters, in ms.
+
+    The start-up time until the first leader is the slowest of many simultaneous starts, half of
+    them with 10 % loss. The latency is measured at the leader and at other nodes. `ratio` is the
+    slowdown of a write when 15 learners join five voters.
+    """
     rows = []
     for voters, nodes in ((5, 5), (5, 20), (7, 20)):
         seeds = range(1, starts + 1)
@@ -297,6 +320,6 @@ def site(writes=200, starts=40):
 
 
 def spread(what, times_ms):
-    """Median and p99 of `times_ms`, as columns of the table."""
+    """Return the median and p99 of `times_ms` as table columns."""
     p99 = quantiles(times_ms, n=100, method="inclusive")[98]
     return {what + "_median": round(median(times_ms), 3), what + "_p99": round(p99, 3)}

@@ -1,5 +1,6 @@
-"""The simulated cluster for benchmarks: nodes that are close together, and a radio with carrier
-sense and collisions."""
+"""The simulated cluster for benchmarks: nodes close together, on a radio medium with carrier sense
+and collisions.
+"""
 
 from math import cos, pi, sin
 
@@ -12,14 +13,20 @@ from raftnow.tools.sim.rates import MBITS, airtime_us
 from raftnow.tools.sim.timing import SPINS, Timing
 from raftnow.tools.sim.world import World
 
-_RADIUS_M = 5.0  # all hear each other well
+_RADIUS_M = 5.0  # all links are strong
 _LIMIT_MS = 20_000
 
 
 class BenchCluster:
-    """`nodes` nodes, of which `voters` vote. `loss`: the share of frames (0..1) that a receiver
-    misses. `loop`: see tools.sim.timing. `slow`: the boards with an ESP32-C6, which always sends at
-    1 Mbit/s. `settings`: of the nodes' config. All checks of the simulator run."""
+    """A simulated cluster with all checkers enabled.
+
+    Args:
+        nodes: The number of nodes, of which `voters` vote.
+        loss: The share of frames (0..1) that a receiver misses.
+        loop: The main loop's timing; see tools.sim.timing.
+        slow: The nodes with an ESP32-C6, which always sends at 1 Mbit/s.
+        settings: Settings for the nodes' config.
+    """
 
     def __init__(
         self,
@@ -48,9 +55,9 @@ class BenchCluster:
             world.lose(loss)
         self.mbits = MBITS[world.nodes[1].rate]
         self._written = 0
-        self.last_us = {}  # node -> when it gave its last frame to the radio
+        self.last_us = {}  # node id -> when it last passed a frame to the radio
         world.add_listener(self._heard)
-        self.lengths = {}  # type of frame -> length of the longest one
+        self.lengths = {}  # frame type -> longest length seen
         self.wait(world.leader)
         self.first_leader_ms = world.now_ms  # all nodes are switched on at 0
         self.wait(lambda: len(self._members()) == nodes)
@@ -72,29 +79,29 @@ class BenchCluster:
         self.lengths[kind] = max(self.lengths.get(kind, 0), len(frame))
 
     def air_us(self, kind):
-        """The airtime of the longest frame of this `kind`."""
+        """Return the airtime of the longest frame of this type."""
         return airtime_us(self.lengths[kind], self.mbits)
 
     def cost_us(self, act, count=1):
-        """The airtime that `act()` uses, divided by `count`."""
+        """Return the airtime that `act()` uses, divided by `count`."""
         self.lengths.clear()
         before_us = self.busy_us()
         act()
         return (self.busy_us() - before_us) / count
 
     def settled(self):
-        """Let time pass until there is a leader and all logs are equal."""
+        """Run until there is a leader and all logs are equal."""
         world = self.world
         self.wait(lambda: world.leader() and world.checks.all_equal())
 
     def leader(self) -> int:
-        """The id of the leader, which must exist."""
+        """Return the id of the leader, which must exist."""
         leader = self.world.leader()
         assert leader is not None
         return leader
 
     def rested(self):
-        """Let time pass until all nodes have erased the flash sectors that they need next."""
+        """Run until all nodes have erased the flash sectors that they need next."""
         self.wait(self.world.is_rested)
 
     def tire(self):
@@ -106,17 +113,16 @@ class BenchCluster:
                     storage._use(sector, ring_storage._DIRTY)
 
     def wait(self, predicate):
-        """Let time pass until `predicate()`. Raises RuntimeError if that takes too long."""
+        """Run until `predicate()` is true. Raises RuntimeError on a timeout."""
         if not self.world.run_until_true(predicate, _LIMIT_MS):
             raise RuntimeError("the simulated nodes took too long")
 
     def busy_us(self):
-        """For how long the channel was in use so far. A collision counts once."""
+        """Return the total time for which the channel was busy. A collision counts once."""
         return sum(channel["busy_us"] for channel in self.world.air.stats()["channels"].values())
 
     def warm_up(self):
-        """Make each node write once, which opens its session: so later writes cost only
-        themselves."""
+        """Write once from each node, so that later measurements exclude opening a session."""
         for node_id in self.world.nodes:
             self.write(node_id)
 
@@ -126,8 +132,9 @@ class BenchCluster:
             self.write(self.world.leader(), set_command("text %d" % number, "x" * STRING_MAX_BYTES))
 
     def write(self, node_id, command=None):
-        """Propose `command`, or else some change, at node `node_id`, until it is committed. Returns
-        the Proposal."""
+        """Propose `command` (by default any write) at a node until it is committed, and return the
+        Proposal.
+        """
         while True:
             self._written += 1
             usual = set_command(self._written % 5, self._written)
@@ -138,8 +145,9 @@ class BenchCluster:
             self.wait(self.world.leader)
 
     def flood(self, rate, seconds):
-        """Let the nodes propose changes in turn, `rate` per second in total, without waiting for
-        answers. Returns the list of Proposals."""
+        """Propose `rate` writes per second, round-robin over the nodes, without waiting for
+        results. Return the Proposals.
+        """
         asked = []
         nodes = list(self.world.nodes)
         for number in range(int(rate * seconds)):
@@ -150,7 +158,7 @@ class BenchCluster:
         return asked
 
     def proposers(self, count):
-        """The ids of `count` nodes: the leader and a follower in turn."""
+        """Return `count` node ids, alternating between the leader and a follower."""
         followers = 0
         for number in range(count):
             leader = self.world.leader()

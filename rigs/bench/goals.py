@@ -1,9 +1,9 @@
-"""Our goals for the benchmarks, and whether the last results reach them."""
+"""The performance goals, and their comparison with the latest benchmark results."""
 
 import json
 
-# (benchmark, values that choose its rows; {}: its results at the top, name of the number, "most" or
-# "least", limit)
+# (benchmark, column values that select its rows or {} for its summary, column, "most" or "least",
+# limit)
 GOALS = (
     ("airtime", {}, "ratio_floor", "most", 1.2),
     ("airtime", {"nodes": 5, "loss": 0.0}, "us_per_write", "most", 700),
@@ -28,7 +28,7 @@ GOALS = (
 
 
 def check_goals(folder):
-    """[{goal, limit, measured, reached}] for all goals with results in `folder`."""
+    """Return [{goal, limit, measured, reached}] for all goals with results in `folder`."""
     lines = []
     for name, keys, figure, kind, limit in GOALS:
         path = folder / (name + ".json")

@@ -1,4 +1,4 @@
-"""Clusters in which some nodes do not hear each other: does a good leader stay?"""
+"""Leader stability in topologies where some nodes cannot reach each other."""
 
 from multiprocessing import Pool
 
@@ -7,7 +7,7 @@ from raftnow.tools.sim.world import World
 
 _SETTLE_MS = 30_000
 _LOSS = 0.1  # share of frames that each link loses
-_WEAK = 0.7  # share of frames that are lost if they come from a node with a weak battery
+_WEAK = 0.7  # loss rate of frames from a node with a weak battery
 
 
 def _weak(world):
@@ -26,8 +26,9 @@ LAYOUTS = {
 
 
 def layouts(minutes=60):
-    """Changes of the leader in an hour, though no node fails; one frame in ten is lost. And how
-    many acks all nodes together send per second while nobody writes."""
+    """Leader changes per hour without any node failure, at 10 % loss, and the acks per second of
+    the idle cluster.
+    """
     with Pool() as pool:
         rows = pool.starmap(_watch, [(name, minutes) for name in LAYOUTS], 1)
     return {"changes_an_hour": max(row["changes_an_hour"] for row in rows[:-1]), "rows": rows}

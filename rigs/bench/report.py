@@ -1,4 +1,4 @@
-"""Runs benchmarks, prints tables, and saves the results as JSON files."""
+"""Run benchmarks, print their tables, and save the results as JSON files."""
 
 import json
 import pathlib
@@ -25,8 +25,10 @@ FOLDER = pathlib.Path("build/bench")
 
 
 def write_document(folder=FOLDER, document=tables.BENCHMARKS):
-    """Write the last results to the tables of `document`. Goals only change together: after some
-    benchmarks alone, the table would lose the others."""
+    """Write the latest results into the tables of `document`.
+
+    The goals table is updated only if all benchmarks have results; otherwise it would lose rows.
+    """
     parts = {}
     if all((folder / (name + ".json")).exists() for name in BENCHMARKS):
         parts["goals"] = check_goals(folder)
@@ -41,8 +43,14 @@ def write_document(folder=FOLDER, document=tables.BENCHMARKS):
 
 
 def bench(names=(), folder=FOLDER, console=None):
-    """Run the benchmarks with these `names`, or all. Returns {"ok": True, name: its results}. All
-    rows are saved in `folder`/NAME.json. Raises ValueError if a name is wrong."""
+    """Run the benchmarks with these `names`, or all, and save their rows in `folder`/NAME.json.
+
+    Returns:
+        {"ok": True, name: its summary}.
+
+    Raises:
+        ValueError: There is no benchmark of such a name.
+    """
     unknown = sorted(set(names) - set(BENCHMARKS))
     if unknown:
         text = "there is no benchmark '%s': choose from %s"

@@ -1,4 +1,4 @@
-"""Takes the screenshots of the web UI in docs/: `raftnow web` with the demo, in Chromium."""
+"""Take the web UI's screenshots for docs/, from `raftnow web` on the demo, in Chromium."""
 
 import contextlib
 import os
@@ -31,12 +31,12 @@ SHOTS = {
 
 
 class NoBrowser(Exception):
-    """There is no browser; the text says what to do."""
+    """No browser is installed. The message says what to do."""
 
 
 @contextlib.contextmanager
 def chromium() -> Iterator["Browser"]:
-    """Chromium without a window. Raises NoBrowser."""
+    """Start headless Chromium for a `with` block. Raises NoBrowser."""
     if CHROMIUM is None:
         raise NoBrowser("cannot find Chromium: install it, or set CHROMIUM to its path")
     # Imported here, because the fast tests are collected without it.
@@ -56,7 +56,7 @@ def free_port() -> int:
 
 @contextlib.contextmanager
 def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
-    """Run `raftnow web` during this `with` block; gives its address."""
+    """Run `raftnow web` for a `with` block, and yield its URL."""
     options = ["web", "--cluster", str(cluster_file), "--port", str(port)]
     command = [sys.executable, "-m", "raftnow", *options]
     with subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True) as process:
@@ -72,7 +72,7 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
 
 
 def leader(page: "Page", other_than: int = 0) -> int:
-    """Wait until `page` shows a leader; returns its number."""
+    """Wait until `page` shows a leader, and return its id."""
     page.wait_for_function(
         "old => /^Node [0-9]+ leads/.test(title.textContent) && !title.textContent.includes(old)",
         arg=other_than or "none",
@@ -82,7 +82,9 @@ def leader(page: "Page", other_than: int = 0) -> int:
 
 
 def take(folder: pathlib.Path) -> None:
-    """Save the screenshots in `folder`: all lamps are on, and a leader is off. Raises NoBrowser."""
+    """Save the screenshots in `folder`, with all lamps on and the first leader off. Raises
+    NoBrowser.
+    """
     modules = {APP.stem: APP.read_bytes()}
     file = DATA / "screenshots" / "cluster.toml"
     with chromium() as browser, Demo(app=modules, file=file) as demo:
@@ -99,5 +101,5 @@ def take(folder: pathlib.Path) -> None:
                 page.set_viewport_size({"width": width, "height": height})
                 page.goto(address + part)
                 leader(page)
-                page.wait_for_timeout(2000)  # until nothing moves any more
+                page.wait_for_timeout(2000)  # until the animations have ended
                 page.screenshot(path=folder / name)

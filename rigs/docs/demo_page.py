@@ -1,8 +1,8 @@
-"""The page with the demo in it, as files that any web server can hand out: `make docs` has them.
+"""Build the demo page as static files, for `make docs`:
 
     python -m rigs.docs.demo_page build/site/try
 
-Python for browsers, AES and mpy-cross come from npm, by the hashes in package-lock.json.
+Pyodide, AES and mpy-cross come from npm, verified by the hashes in package-lock.json.
 """
 
 import contextlib
@@ -27,13 +27,13 @@ COMPILER = ("mpy-cross-v6.js", "mpy-cross-v6.wasm")  # compile.js loads them on 
 OURS = ("raftnow/__init__.py", "raft", "firmware", "collector", "examples", "host_ui/__init__.py")
 OURS += ("host_ui/client", "host_ui/model", "host_ui/web_ui")
 OURS += ("tools/__init__.py", "tools/build.py", "tools/sim", "tools/demo")
-PACKAGES = ("platformdirs", "tomlkit")  # of Python, that our modules import
-KINDS = (".py", ".txt", ".json")  # of files that Python reads
+PACKAGES = ("platformdirs", "tomlkit")  # Python packages that our modules import
+KINDS = (".py", ".txt", ".json")  # suffixes of the files that go into the archive
 
 
 @contextlib.contextmanager
 def packages() -> Iterator[Path]:
-    """The folder with what npm has for our pages."""
+    """Install the pages' npm packages in a temporary folder, and yield its node_modules."""
     with tempfile.TemporaryDirectory() as folder:
         for file in LOCK.iterdir():
             shutil.copy(file, folder)
@@ -46,8 +46,9 @@ def packages() -> Iterator[Path]:
 
 
 def pack(archive: Path, ours: Iterable[str], others: Iterable[str]) -> None:
-    """Write an `archive` of what Python needs in a browser: files and folders of `ours`, and
-    packages of `others`."""
+    """Write a ZIP `archive` for Pyodide, with our files and folders `ours` and the installed
+    packages `others`.
+    """
     files = {}
     for name in ours:
         path = ROOT / name
@@ -64,7 +65,7 @@ def pack(archive: Path, ours: Iterable[str], others: Iterable[str]) -> None:
 
 
 def make(folder: Path) -> int:
-    """Put the page into the new `folder`; returns how many bytes a browser loads."""
+    """Build the page in the new `folder`, and return its download size in bytes."""
     shutil.copytree(PAGE, folder, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
     with packages() as modules:
         for name, source, files in (

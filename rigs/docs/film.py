@@ -1,5 +1,6 @@
-"""Makes the film in README.md: a button switches on the lamps of all nodes, then the leader loses
-power. The demo's nodes run examples/lamp.py."""
+"""Record the README's animation from the demo running examples/lamp.py: a button switches on all
+lamps, then the leader loses power.
+"""
 
 import pathlib
 
@@ -14,7 +15,7 @@ NAME = "lamp.gif"
 APP = ROOT / "examples" / "lamp.py"
 FRAME_MS = 100
 SIZE = 1366, 700  # of the viewer, pixels
-HEIGHT = 60  # of the text below, pixels
+HEIGHT = 60  # of the caption, pixels
 INK = "#1b2027"
 
 
@@ -29,7 +30,7 @@ def shoot(path: pathlib.Path) -> None:
             nodes = topology.scene.nodes.values()
             return all(p["level"] for b in nodes for p in b.parts if p["kind"] == "lamp")
 
-        pause(3000)  # until all nodes are heard
+        pause(3000)  # until frames of all nodes have arrived
         leader = model.leader()
         timer = QTimer()
         timer.timeout.connect(lambda: shots.append((topology.grab(), words)))
@@ -57,7 +58,7 @@ def shoot(path: pathlib.Path) -> None:
 
 
 def _frame(size, topology, words):
-    """The viewer's `topology`, with the text `words` below it."""
+    """Return one frame of the animation: the `topology` view with the caption `words`."""
     above = ImageQt.fromqpixmap(topology)
     frame = Image.new("RGB", size, above.getpixel((0, 0)))
     frame.paste(above)

@@ -1,4 +1,4 @@
-"""Builds the install page, beside the folder `try` (demo_page.py) whose Python it uses:
+"""Build the install page. It shares Pyodide with the demo page in the sibling folder `try`:
 
 python -m rigs.docs.install_page build/site/install
 """
@@ -20,7 +20,7 @@ PACKAGES += ("rich-click", "click", "rich")
 
 
 def make(folder: Path) -> None:
-    """Write the page without its images to the new `folder`."""
+    """Build the page, without its firmware images, in the new `folder`."""
     shutil.copytree(PAGE, folder, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
     demo_page.pack(folder / "install.zip", OURS, PACKAGES)
     python = json.loads((folder.parent / "try" / "source.json").read_text())["bytes"]
@@ -29,8 +29,9 @@ def make(folder: Path) -> None:
 
 
 def add_images(folder: Path) -> None:
-    """Write the images for all chips to the new `folder`: ours, and the official ones, for boards
-    that do not start with ours."""
+    """Write the firmware images for all chips to the new `folder`: ours, and the official ones as a
+    fallback for boards that do not boot with ours.
+    """
     folder.mkdir()
     for kind in images.KINDS.values():
         official = images.get(kind)

@@ -1,4 +1,4 @@
-"""Takes the screenshots of the viewer in docs/. It uses the viewer and the demo like a person."""
+"""Take the viewer's screenshots for docs/, by driving it with simulated input."""
 
 import contextlib
 import pathlib
@@ -21,7 +21,7 @@ WAIT_MS = 20000
 
 
 class ScreenshotError(Exception):
-    """A screenshot could not be taken; the text says why."""
+    """A screenshot could not be taken. The message says why."""
 
 
 def take(folder: pathlib.Path) -> None:
@@ -42,8 +42,9 @@ def take(folder: pathlib.Path) -> None:
 
 @contextlib.contextmanager
 def window_of(look=theme.DARK, size=SIZE, app=None):
-    """Run a demo with the app `app`, and its window, during this `with` block. Begins when
-    there is a leader."""
+    """Run a demo with `app` and a viewer window for a `with` block, which starts once there is a
+    leader.
+    """
     application = qt.application() if QApplication.instance() else QApplication(["raftnow demo"])
     application.setStyle("Fusion")
     modules = {app.stem: app.read_bytes()} if app else {}
@@ -62,8 +63,8 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
 
 
 def photograph(window, path):
-    """Save a screenshot of the viewer, when it shows the newest state."""
-    painted = window.topology.painted  # on a busy computer, texts appear a little later
+    """Save a screenshot of the viewer once it has painted the latest state."""
+    painted = window.topology.painted  # on a busy host, labels appear a little later
     wait(lambda: window.topology.painted > painted + 15, "the newest state")
     pause(700)
     if not window.grab().save(str(path)):
@@ -86,7 +87,7 @@ def wait(condition, what):
 
 
 def write(window, key, value):
-    """Type a change into the form, for a follower, and wait until all nodes show it."""
+    """Submit a write through a follower with the form, and wait until all nodes show it."""
     form, model = window.form, window.model
     heard = [node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])]
     follower = next(node for node in heard if node != model.leader())
@@ -115,7 +116,7 @@ def a_leader_dies(window):
 
 
 def the_radio_is_cut(window):
-    """Switch the node on again, then cut the radio, with the leader in the smaller group."""
+    """Restart the node, then partition the cluster with the leader in the minority."""
     model = window.model
     dead = next(node_id for node_id, node in model.nodes.items() if window.topology.is_gone(node))
     window.faults.inject(f"start {dead}")
@@ -127,7 +128,7 @@ def the_radio_is_cut(window):
 
 
 def shown(window, key):
-    """The texts in the table for one key of the store, node by node."""
+    """Return the table cells of one key, for each node."""
     keys = window.model.keys()
     row = keys.index(key) if key in keys else -1
     items = [window.store.item(row, column) for column in range(len(window.model.nodes))]

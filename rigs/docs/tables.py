@@ -1,4 +1,4 @@
-"""The generated parts of docs/. They are made from the code, so they are always right."""
+"""The parts of docs/ that are generated from the code, so that they cannot go out of date."""
 
 from raftnow.collector import protocol
 from raftnow.firmware import admin_names, led
@@ -23,13 +23,13 @@ _END = "<!-- end -->\n"
 
 
 def readme_parts():
-    """{name: Markdown} of every generated part of README.md."""
+    """Return {name: Markdown} for the generated parts of README.md."""
     app = (ROOT / "examples" / "lamp.py").read_text()
     return {"lamp": "```python\n%s```\n" % app}
 
 
 def protocol_tables():
-    """{name: Markdown} of every generated part of docs/protocol.md."""
+    """Return {name: Markdown} for the generated parts of docs/protocol.md."""
     made = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), "results": _results()}
     for kind, name in names.TYPE_NAMES.items():
         made[name] = _fields(wire.FIELDS[kind]) if wire.FIELDS[kind] else "No fixed fields.\n"
@@ -44,13 +44,13 @@ def protocol_tables():
 
 
 def inside_tables():
-    """{name: Markdown} of every generated part of docs/inside.md."""
+    """Return {name: Markdown} for the generated parts of docs/inside.md."""
     rows = [(part.what, part.us, part.source) for part in timing.TABLE.values()]
     return {"chip": markdown(("what", "microseconds", "where from"), rows)}
 
 
 def first_boards_tables():
-    """{name: Markdown} of every generated part of docs/first-boards.md."""
+    """Return {name: Markdown} for the generated parts of docs/first-boards.md."""
     rows = []
     for state, pattern in led.PATTERNS:
         steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
@@ -63,18 +63,18 @@ def first_boards_tables():
 
 
 def teaching_tables():
-    """{name: Markdown} of every generated part of docs/teaching.md."""
+    """Return {name: Markdown} for the generated parts of docs/teaching.md."""
     lessons = [Scenario(found(name)) for name in LESSONS]
     rows = [(lesson.question, "**%s.** %s" % (lesson.answer, lesson.moral)) for lesson in lessons]
     return {"lessons": markdown(("question", "what happens, and why"), rows)}
 
 
 def your_app_parts():
-    """{name: Markdown} of every generated part of docs/your-app.md."""
+    """Return {name: Markdown} for the generated parts of docs/your-app.md."""
     return {"size": "Compiled, an app may have %d KB.\n" % (SIZE_MAX // 1024)}
 
 
-# {document: the function that makes its parts}
+# {document: the function that generates its parts}
 DOCUMENTS = {
     README: readme_parts,
     PROTOCOL: protocol_tables,
@@ -86,14 +86,16 @@ DOCUMENTS = {
 
 
 def rewritten(path, text):
-    """`text` of the document at `path`, with new generated parts. Raises ValueError if a part is
-    missing."""
+    """Return `text`, the document at `path`, with its parts regenerated. Raises ValueError if a
+    marker is missing.
+    """
     return with_parts(path, text, DOCUMENTS[path]())
 
 
 def with_parts(path, text, parts):
-    """`text` of the document at `path`, with these `parts`, {name: Markdown}. Raises ValueError if
-    one is missing."""
+    """Return `text`, the document at `path`, with `parts` ({name: Markdown}) filled in. Raises
+    ValueError if a marker is missing.
+    """
     for name, table in parts.items():
         begin = _BEGIN % name
         head, found, rest = text.partition(begin)
@@ -127,7 +129,7 @@ def _results():
 
 
 def markdown(heads, rows):
-    """A table in Markdown."""
+    """Format a Markdown table."""
     lines = ["| " + " | ".join(heads) + " |", "|" + "---|" * len(heads)]
     lines += ["| " + " | ".join(str(cell) for cell in row) + " |" for row in rows]
     return "\n".join(lines) + "\n"

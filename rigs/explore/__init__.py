@@ -1,1 +1,1 @@
-"""Explores every state that three cores can reach, up to a limit (docs/reliability.md)."""
+"""A bounded model checker over three real Raft cores (docs/reliability.md)."""

@@ -1,14 +1,15 @@
-"""Three real cores as a state machine for a search. States are bytes, actions are tuples.
+"""The state space of three real Raft cores. States are bytes, and actions are tuples.
 
-A state has each core's memory and flash, the frames on their way, how much of the budget is used,
-and the history that the checks need: the leader of each term, and the committed entries.
+A state consists of each core's volatile and durable state, the frames in flight, the part of the
+budget that is used, and the history that the checkers need: each term's leader, and the committed
+entries.
 
-There is no clock. An action decides when a timer runs out, and when a leader notices that it hears
-no majority. Nodes never wait because of a lease or after a restart. So more can happen here than
-on real boards; only the simulator tests leases.
+There is no clock. Timeouts and failed quorum checks are actions, and nodes never withhold a vote
+because of a lease or a restart. So the model allows more behaviours than real nodes have; leases
+are tested only in the simulator.
 
-A step is that of the driver: one input, then the core's duties in order, until there are none left.
-The power may be cut between two steps, or in a step: before the flash write, or right after it.
+A step mirrors the driver's: one input, then save, send and apply until nothing is left. The power
+may be cut between two steps, or within a step just before or after the flash write.
 """
 
 import marshal
@@ -37,13 +38,13 @@ from raftnow.raft.settings import Settings
 from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 NODES = (1, 2, 3)
-FRAMES_MAX = 4  # on their way at the same time; if there are more, the oldest are lost
+FRAMES_MAX = 4  # in flight at the same time; beyond that, the oldest are lost
 _ROUNDS = 4
-_EXCHANGES = 6  # a leader must bring a follower up to date within so many
+_EXCHANGES = 6  # a leader must bring a follower up to date within this many round trips
 _ALL = (1 << len(NODES)) - 1
 _LONG = 1_000_000
 
-# The fields that a core reads in each type of frame, without those that are about time.
+# The fields that a core reads in each frame type, except for those about time.
 _FIELDS = {
     APPEND: ("prev_index", "prev_term", "commit_index", "durable_index"),
     ACK: ("dst", "flags", "index", "entry_term", "overheard"),
@@ -53,15 +54,15 @@ _FIELDS = {
 }
 _WITH_ENTRIES = (APPEND, CATCH_UP)
 
-# The attributes of a core that a state contains. The others are the same in every state, or are
-# times, or follow from these. A test checks that none is missing.
+# The core's attributes that are part of a state. The others are constant, are times, or are derived
+# from these. A test checks that none is missing.
 _OF_CORE = ("term", "vote", "role", "leader", "commit_index", "sent_index")
 _OF_PROGRESS = ("match_index", "catch_up_index")
 _OF_ACK_STATE = ("matched_index", "leader", "leader_commit")
 
 
 class Broken(Exception):
-    """A property does not hold: its name, and the facts."""
+    """An invariant is violated. The message gives its name and the facts."""
 
 
 KINDS = ("timeout", "propose", "crash", "duplicate", "beat", "lose_quorum")
@@ -69,7 +70,7 @@ PROPOSE, CRASH = KINDS.index("propose"), KINDS.index("crash")
 
 
 class StateSpace:
-    """`budget`: {one of KINDS: how often this action may happen on a path}."""
+    """The transition system. `budget` is {one of KINDS: its most occurrences on a path}."""
 
     def __init__(self, budget):
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
@@ -85,18 +86,18 @@ class StateSpace:
         self._message = Message()
         self._seq = 1  # of the AppendEntries that an ack answers
         self._brought_up = set()  # hashes of (leader, follower) that check_progress() has tried
-        # In this step: the frames sent, the flash, and the moments at which the power may be cut.
+        # For the current step: the frames sent, the flash, and the possible power-cut points.
         self._sent = []
         self._durable = None
         self._cuts = []
 
     def initial(self):
-        """The state in which all nodes are new."""
+        """Return the initial state, in which all nodes are new."""
         nodes = tuple((pack(core), (0, NOBODY, ())) for core in self.cores.values())
         return dump((nodes, (), (0,) * len(self.budget), (), ()))
 
     def actions(self, state):
-        """All actions that are possible in `state` (a result of `load`)."""
+        """Return the actions that are enabled in `state` (a result of `load`)."""
         nodes, frames, spent, leaders, _ = state
         left = [kind for kind, most, n in zip(KINDS, self.budget, spent, strict=True) if n < most]
         found = []
@@ -108,7 +109,7 @@ class StateSpace:
             if node_id in blank and any(
                 (other, content) in frames for other in blank if other < node_id
             ):
-                continue  # new nodes are all alike: it is enough to try one of them
+                continue  # symmetry: new nodes are interchangeable, so one of them is enough
             found.append(("deliver", frame))
             if "duplicate" in left:
                 found.append(("duplicate", frame))
@@ -123,8 +124,13 @@ class StateSpace:
         return found
 
     def successors(self, state, action):
-        """The possible results of `action`: [(how, state)]. `how` is "", or when the power was cut:
-        "before the write" or "after the write". Raises Broken, AssertionError."""
+        """Return the possible results of `action`, as [(power cut, state)].
+
+        The power cut is "", "before the write" or "after the write".
+
+        Raises:
+            Broken, AssertionError: An invariant is violated.
+        """
         nodes, frames, spent, leaders, committed = state
         kind = action[0]
         frames = list(frames)
@@ -158,8 +164,11 @@ class StateSpace:
         return found
 
     def check_progress(self, state):
-        """Check that each leader brings each node up to date that answers it, if no frame is lost
-        from now on. Raises Broken, AssertionError."""
+        """Check that, without further frame loss, each leader brings every follower up to date.
+
+        Raises:
+            Broken, AssertionError: It does not.
+        """
         nodes = state[0]
         for node_id, leader in enumerate(nodes, 1):
             for other, follower in enumerate(nodes, 1):
@@ -174,8 +183,7 @@ class StateSpace:
         for core, (packed, self._durable) in zip((leader, follower), states, strict=True):
             unpack(core, packed, self._durable)
         known = leader.followers[identity(follower.id, 1)]
-        # Assume the worst: the follower has answered everything, and the last retransmission was
-        # lost.
+        # Worst case: the follower has acked everything, and the last retransmission was lost.
         known.acked_seq = known.matched_seq = known.retransmit_seq = self._seq
         for _ in range(_EXCHANGES):
             self._seq += 1
@@ -193,7 +201,7 @@ class StateSpace:
         self._seq = 1
 
     def _carry(self, sender, receiver):
-        """Everything that `sender` sends reaches only `receiver`."""
+        """Deliver everything that `sender` sends to `receiver` only."""
         self._sent = []
         self._duties(sender)
         for dst, frame in self._sent:
@@ -212,7 +220,7 @@ class StateSpace:
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
         message.lease_grant_ms = 0
-        message.ack_mask = _ALL  # all send an ack; as any may get lost, that covers fewer acks, too
+        message.ack_mask = _ALL  # all nodes ack; lost acks cover the other cases
         message.entries = list(entries)
         if message.type == VOTE_REQUEST:
             core.leader_contact_ms = -_LONG
@@ -235,11 +243,11 @@ class StateSpace:
             core.become_follower(core.term, NOBODY)
 
     def _duties(self, core):
-        """Do the core's duties as firmware.driver does. Records when the power may be cut."""
+        """Save, send and apply as firmware.driver does, and record the power-cut points."""
         outbox = core.outbox
         for _ in range(_ROUNDS):
             if core.ack_state.wait_ms or core.ack_state.due_ms is not None:
-                core.ack_state.wait_ms = 0  # it does not wait: the frame itself may arrive late
+                core.ack_state.wait_ms = 0  # no delay is needed: the frame itself may arrive late
             core.tick(0)
             if core.unsaved:
                 self._cuts.append(("before the write", self._durable, list(self._sent)))
@@ -264,7 +272,7 @@ class StateSpace:
         return send
 
     def _restarted(self, node_id, durable):
-        """Node `id` after a power cut, as `pack` returns it."""
+        """Return the packed state of a node after a power cut."""
         core = self.cores[node_id]
         unpack(core, _BLANK, durable)
         return pack(core)
@@ -288,7 +296,7 @@ def _applied(index, entry, result):
 
 
 def pack(core):
-    """The memory of a core between two steps, as a tuple."""
+    """Return a core's volatile state between two steps, as a tuple."""
     followers = tuple((who, _read(f, _OF_PROGRESS)) for who, f in sorted(core.followers.items()))
     evidence = _read(core.ack_state, _OF_ACK_STATE), tuple(sorted(core.ack_state.acks.items()))
     entries = tuple(core.log._entries)
@@ -305,7 +313,7 @@ def _write(owner, names, values):
 
 
 def unpack(core, packed, durable):
-    """Give `core` the state that `pack` returned, and this flash. No timer is due."""
+    """Restore `core` from the result of `pack` and its durable state. No timer is due."""
     _write(core, _OF_CORE, packed)
     *_, entries, granted, followers, (evidence, acks) = packed
     if packed is _BLANK:
@@ -338,8 +346,7 @@ _BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 
 
 def dump(state):
-    """A state as bytes. Equal states give equal bytes, as version 2 of marshal uses no
-    references."""
+    """Serialize a state. Equal states give equal bytes, as marshal version 2 uses no references."""
     return marshal.dumps(state, 2)
 
 
@@ -347,7 +354,7 @@ load = marshal.loads
 
 
 class _StepChecker(SafetyChecks):
-    """Checks one step of one core. The state contains the history before it."""
+    """Checks one step of one core against the history that the state carries."""
 
     def __init__(self, cores):
         super().__init__()
@@ -355,8 +362,14 @@ class _StepChecker(SafetyChecks):
         self._nodes: tuple = ()
 
     def step(self, nodes, node_id, before, leaders, committed):
-        """Check node `id`, one of `nodes`, after a step or a restart (then `before` is None).
-        Returns the new `leaders` and `committed`. Raises Broken."""
+        """Check one of `nodes` after a step, or after a restart (then `before` is None).
+
+        Returns:
+            The updated `leaders` and `committed`.
+
+        Raises:
+            Broken: An invariant is violated.
+        """
         self._nodes = nodes
         self.leaders = dict(leaders)
         self.committed = [entry for entry, _ in committed]
@@ -391,7 +404,7 @@ class _StepChecker(SafetyChecks):
 
 @cache
 def _numbered(log):
-    """{(index, term): (entry, term of the entry before it)}"""
+    """Return {(index, term): (entry, term of the previous entry)}."""
     before = 0
     found = {}
     for index, entry in enumerate(log, 1):
@@ -400,8 +413,8 @@ def _numbered(log):
     return found
 
 
-def told(action, how):
-    """An action in words, with `how` the power was cut in it, if it was."""
+def describe(action, how):
+    """Describe an action for a counterexample, with the power cut `how` if there was one."""
     text = " ".join(map(str, action))
     if action[0] in ("deliver", "duplicate"):
         dst, (kind, src, term, values, entries) = action[1]

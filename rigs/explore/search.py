@@ -1,6 +1,6 @@
-"""Searches the model's states breadth first, on all cores of this host.
+"""Breadth-first search of the state space, on all CPU cores.
 
-It remembers the first step that led to each state. So for a violation, it can show a shortest path.
+It records the first transition into each state, so a violation comes with a shortest path.
 """
 
 import functools
@@ -9,9 +9,9 @@ import time
 from hashlib import blake2b
 
 from raftnow.tools.sim.workers import workers
-from rigs.explore.model import CRASH, PROPOSE, Broken, StateSpace, dump, load, told
+from rigs.explore.model import CRASH, PROPOSE, Broken, StateSpace, describe, dump, load
 
-_CHUNK = 500  # states that a process gets at a time
+_CHUNK = 500  # states per task of a worker process
 BUDGET = {
     "timeout": 2,
     "propose": 2,
@@ -23,16 +23,17 @@ BUDGET = {
 
 
 def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=None):
-    """Explore until `states` are known, `seconds` are over, or no state is left. Returns a dict for
-    JSON.
+    """Explore until `states` states are visited, `seconds` have passed, or no state is left.
 
-    `depth`: all states that fewer actions can reach are known. `full_paths`: the number of states
-    after an election, two proposals and a restart. If `ok` is False, there is a `violation` with
-    its `path`."""
+    Returns:
+        The JSON report. All states that fewer than `depth` actions reach were visited. `full_paths`
+        counts the states that follow an election, two proposals and a restart. If `ok` is false,
+        there is a `violation` with its `path`.
+    """
     on_progress = on_progress or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     root = StateSpace(budget).initial()
-    # key -> (key of the state before, action's number, successor's)
+    # key -> (key of the predecessor, index of the action, index of the successor)
     came_by: dict[int, tuple | None] = {_key(root): None}
     level = [root]
     known = depth = full = transitions = 0
@@ -91,9 +92,12 @@ def _model_for(budget: tuple[tuple[str, int], ...]) -> StateSpace:
 
 
 def _expand(budget, states):
-    """For each state: (the state, whether it counts for `full_paths`, its next states as [((number
-    of the action, number of the successor), state)], None or (number of the action, what is
-    broken))."""
+    """Compute the successors of `states`.
+
+    Returns:
+        For each state: (the state, whether it counts for `full_paths`, [((action index, successor
+            index), successor)], None or (action index, violation)).
+    """
     model = _model_for(budget)
     found = []
     for raw in states:
@@ -115,8 +119,9 @@ def _expand(budget, states):
 
 
 def _path(model, came_by, key, last):
-    """The actions that lead to the state with this key, in words, and then the action `last`, if it
-    is not None."""
+    """Describe the actions that lead to the state with this key, followed by action `last` if
+    given.
+    """
     steps = []
     while came_by[key] is not None:
         key, *step = came_by[key]
@@ -126,5 +131,5 @@ def _path(model, came_by, key, last):
     for number, which in reversed(steps):
         action = model.actions(state)[number]
         how, state = model.successors(state, action)[which]
-        path.append(told(action, how))
-    return path if last is None else path + [told(model.actions(state)[last], "")]
+        path.append(describe(action, how))
+    return path if last is None else path + [describe(model.actions(state)[last], "")]

@@ -1,1 +1,3 @@
-"""Broken cores, and the scenarios, tests and seeds that must notice. docs/reliability.md."""
+"""Mutation testing: firmware with known bugs, and the tests that must detect them
+(docs/reliability.md).
+"""

@@ -1,5 +1,4 @@
-"""Runs the catalogue of mutants. All killers of a mutant must notice it, and none may complain
-about the real core."""
+"""Run the mutant catalogue. Every killer of a mutant must detect it, and must pass without it."""
 
 import json
 import os
@@ -21,8 +20,13 @@ LIMIT_S = 300  # of CPU time; a mutant that needs more hangs, which counts as de
 
 @dataclass
 class Trial:
-    """The result for one mutant (None: the real core). `noticed`: {killer: what it saw}. `hangs`:
-    it took too long."""
+    """The result for one mutant.
+
+    Attributes:
+        mutant: The mutant, or None for the unmodified firmware.
+        noticed: {killer: the failure that it reported}.
+        hangs: Whether the time limit was exceeded.
+    """
 
     mutant: Mutant | None
     noticed: dict[str, str] = field(default_factory=dict)
@@ -30,12 +34,12 @@ class Trial:
 
     @property
     def killed(self):
-        """True if all killers have noticed the mutant."""
+        """Whether all killers detected the mutant."""
         assert self.mutant is not None
         return self.hangs or all(killer in self.noticed for killer in self.mutant.killers)
 
     def line(self):
-        """The result as text."""
+        """Format the result for the progress output."""
         mutant = self.mutant
         assert mutant is not None
         told = [
@@ -53,13 +57,20 @@ def catalogue() -> list[Mutant]:
 
 
 def mutants(only="", on_progress=None):
-    """Run all mutants, or those with `only` in their name. Returns a dict for JSON: `ok` if every
-    mutant is killed, and no killer complains about the real core. Raises CatalogueError."""
+    """Run all mutants, or those with `only` in their name.
+
+    Returns:
+        The JSON report. `ok` is true if every mutant is killed and every killer passes on the
+        unmodified firmware.
+
+    Raises:
+        CatalogueError: A mutant does not apply to the current sources.
+    """
     on_progress = on_progress or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     chosen = [mutant for mutant in catalogue() if only in mutant.name]
     killers = {killer for mutant in chosen for killer in mutant.killers}
-    # `make fuzz` runs many seeds with the real core: here they would take too long.
+    # `make fuzz` covers the seeds on the unmodified firmware; here they would take too long.
     sound = _tried((None, sorted(one for one in killers if not one.startswith("seeds:"))))
     for killer, seen in sound.noticed.items():
         on_progress("the real core: %s: %s" % (killer, seen))
@@ -80,11 +91,11 @@ def mutants(only="", on_progress=None):
 
 
 def _tried(work):
-    """The Trial of (mutant, killers), run in its own process."""
+    """Run (mutant, killers) in a subprocess, and return the Trial."""
     mutant, killers = work
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
-    limit_s = LIMIT_S * (1 + len(killers) // 40)  # the real core is tried with all killers
+    limit_s = LIMIT_S * (1 + len(killers) // 40)  # the unmodified firmware runs all killers
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
     done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
     trial.hangs = done.returncode == -signal.SIGPROF

@@ -6,13 +6,13 @@ import importlib
 from raftnow.tools.sim import campaign
 from rigs import scenarios
 
-SEEDS = 120  # at most so many runs of the fuzzer are tried, until one breaks the property
+SEEDS = 120  # at most this many fuzz runs are tried, until one violates the invariant
 SEED_S = 15
 _NODES = (3, 5)
 
 
 def scenario(name):
-    """Play this scenario; return what is wrong, or None."""
+    """Play a scenario, and return what is wrong with its output, or None."""
     scenario = scenarios.named(name)
     if scenario.played() != scenario.text:
         return "prints something else"
@@ -26,7 +26,7 @@ def portable(name):
 
 
 def seeds(name):
-    """Run the fuzzer until this property, or `any`, is broken; return the seed, or None."""
+    """Fuzz until this invariant, or `any`, is violated. Return the seed and invariant, or None."""
     wanted = name.replace("_", " ")
     for seed in range(1, SEEDS + 1):
         broken = _broken_by(seed)
@@ -42,7 +42,7 @@ def _broken_by(seed):
 
 
 def run_killer(killer):
-    """(noticed, what it saw)"""
+    """Run a killer, and return (whether it detected a bug, what it reported)."""
     kind, colon, name = killer.partition(":")
     try_it = {"portable": portable, "seeds": seeds}[kind] if colon else scenario
     try:

@@ -1,10 +1,10 @@
-"""Measures how much of a board's heap the firmware needs, with the official MicroPython.
+"""Measure the firmware's heap usage on the official MicroPython image.
 
-measure.py      `make ram`: runs everything, and sums up
-trace.py        records all inputs of a simulated node
-replay.py       runs in the official MicroPython: gives the firmware the same inputs again
-active_gateway.py  runs there, too: measures the connection to the MQTT broker
-interpreter.py  runs an official image for the ESP32-C3 without the chip
-functions.py    the addresses of MicroPython's functions in it
-rom.py          replaces the functions in the chip's ROM
+measure.py          `make ram`: runs the measurements and reports them
+trace.py            records all inputs of a simulated node
+replay.py           runs on the official image, and replays those inputs to the firmware
+active_gateway.py   also runs there, and measures the MQTT gateway
+interpreter.py      runs the official ESP32-C3 image on an emulated CPU
+functions.py        the addresses of MicroPython's functions in that image
+rom.py              replacements for the functions in the chip's ROM
 """

@@ -1,5 +1,6 @@
-"""Measures how much heap the connection to the MQTT broker needs, in the official MicroPython: on
-each node (firmware.gateway.gateway), and on the node that is connected."""
+"""Measure the MQTT gateway's heap usage on the official image: on every node, and on the active
+gateway.
+"""
 
 import gc
 import json

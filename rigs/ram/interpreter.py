@@ -1,8 +1,8 @@
-"""Runs MicroPython from an official image for the ESP32-C3, without a chip.
+"""Run the official MicroPython image for the ESP32-C3 on an emulated CPU.
 
-An emulated processor runs the machine code of the image: so the interpreter, the garbage collector
-and all objects are as on a board. Python functions replace the chip's ROM, clock, random numbers,
-SHA-256 and AES. If a program needs Wi-Fi, pins or flash, it must bring fakes.
+The image's own machine code runs, so the interpreter, the garbage collector and all object layouts
+are those of a board. Python functions replace the chip's ROM, clock, random numbers, SHA-256 and
+AES. A script that needs Wi-Fi, pins or flash must provide fakes.
 
     with OfficialInterpreter(with_firmware({"my_test.py": source})) as python:
         print(python.run("my_test"))
@@ -30,7 +30,7 @@ from rigs.ram import functions
 from rigs.ram.rom import ARITHMETIC, LIBRARY, PATHS, SPEED, TYPES
 
 # Addresses that the image does not use.
-_TASK = 0  # FreeRTOS has not started a task, and uses address 0 for the data of the running one.
+_TASK = 0  # without a FreeRTOS task, the current task's data is read from address 0
 _STACK, _STACK_SIZE = 0x10010000, 0x4000
 _STACK_RESERVE = 0x400  # for MicroPython's own functions
 _PATH = 0x10010000
@@ -38,28 +38,32 @@ _HEAP = 0x10011000
 _RETURN = 0x40080000  # Functions that we call return to this address.
 _PERIPHERALS = 0x60000000  # This is ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
-_CODE = 0x40000000  # Code is only after this address. Before it, writing to memory is much faster.
+_CODE = 0x40000000  # code lies above this address; writes below it are much faster
 
 _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
 
-_CLOCK_READ_US = 10  # this time passes when a program reads the clock
+_CLOCK_READ_US = 10  # each read of the clock advances it by this much
 _TICK_US = 10_000  # of FreeRTOS
 
 _RET = b"\x82\x80"
-_JUMP = 0x6F  # forwards; the upper 20 bits tell how far, if it is a multiple of 4 KB
+_JUMP = 0x6F  # forward jump; the upper 20 bits hold the distance, a multiple of 4 KB
 
 
 class ProgramError(Exception):
-    """A program has failed. The text is its output, then the traceback, or why MicroPython has
-    stopped."""
+    """A script failed. The message is its output, followed by the traceback or the reason why the
+    emulator stopped.
+    """
 
 
 class OfficialInterpreter:
-    """MicroPython from an official `application` for the ESP32-C3, which may have our frozen
-    modules. Raises ImageError if we do not know it.
+    """An emulated ESP32-C3 that runs the official `application`, optionally with our frozen
+    modules.
 
-    A program does the same each time: its random numbers are always the same, and its clock, which
-    starts at `clock_ms`, goes on only when the program waits or reads it.
+    Runs are deterministic: the random numbers are fixed, and the clock starts at `clock_ms` and
+    advances only when a script sleeps or reads it.
+
+    Raises:
+        ImageError: The application is not the supported MicroPython release.
     """
 
     def __init__(self, application: bytes, heap_bytes: int = 160 * 1024, clock_ms: int = 0) -> None:
@@ -86,8 +90,13 @@ class OfficialInterpreter:
         del self._cpu
 
     def run(self, module: str, limit_s: float = 60) -> str:
-        """Run a frozen module as the main program; returns its output. The heap stays as it is, so
-        the next program finds the imported modules. Raises ProgramError."""
+        """Run a frozen module as the main script, and return its output.
+
+        The heap is kept, so the next script finds the modules already imported.
+
+        Raises:
+            ProgramError: The script raised, or used more than `limit_s` seconds of CPU time.
+        """
         self._write(_PATH, module.replace(".", "/").encode() + b".py\0")
         self._printed.clear()
         if not self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s):
@@ -95,15 +104,16 @@ class OfficialInterpreter:
         return self._text()
 
     def put(self, at: int, data: bytes | bytearray) -> None:
-        """Write data outside the heap. `at`: 0x20000000 to 0x3BFFFFFF. Programs read it with
-        `uctypes.bytearray_at`."""
+        """Write data outside the heap, at an address from 0x20000000 to 0x3BFFFFFF. Scripts read it
+        with `uctypes.bytearray_at`.
+        """
         self._write(at, data)
 
     def _text(self) -> str:
         return self._printed.decode(errors="replace")
 
     def _start(self, heap_bytes: int) -> None:
-        """Do what MicroPython's firmware does before it runs a program."""
+        """Initialize the interpreter, as MicroPython's own start-up code does."""
         self._cpu.reg_write(riscv.UC_RISCV_REG_GP, functions.GLOBAL_POINTER)
         self._call(functions.START_THREADS, _STACK - _STACK_SIZE, _STACK_SIZE // 4)
         thread = self._call(functions.THIS_THREAD)
@@ -112,7 +122,7 @@ class OfficialInterpreter:
         self._call(functions.START_PYTHON)
 
     def _call(self, function: int, *arguments: int, limit_s: float = 60) -> int:
-        """Call a function of the image, and return its answer."""
+        """Call a function of the image, and return its result."""
         cpu = self._cpu
         for register, argument in enumerate(arguments, riscv.UC_RISCV_REG_A0):
             cpu.reg_write(register, argument)
@@ -146,7 +156,7 @@ class OfficialInterpreter:
     def _stand_in(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
-            distance = number << 12  # In the ROM's table, there is space for a jump.
+            distance = number << 12  # the ROM's jump table has space for one jump per entry
             self._write(at, struct.pack("<I", distance | _JUMP))
             self._write(at + distance, bytes.fromhex(code))
         for at, (form, function) in ARITHMETIC.items():
@@ -168,8 +178,9 @@ class OfficialInterpreter:
         self._replace(functions.CIPHER_CHAIN, "IIIIII>I", self._cipher_chain)
 
     def _replace(self, address: int, form: str, function: Callable) -> None:
-        """Replace the function at an address by a Python function. `form`: its arguments and
-        answer, as in the module struct."""
+        """Hook the function at `address` with a Python function. `form` gives its argument and
+        result types as struct format characters.
+        """
         arguments, answer = form.split(">")
         arguments = struct.Struct("<" + arguments)
         registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
@@ -186,13 +197,13 @@ class OfficialInterpreter:
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, on_call, begin=address, end=address)
 
     def _span(self, is_in: bool, text: int, characters: int) -> int:
-        """The number of bytes at the start of a text that are all in `characters`, or all not."""
+        """Implement strspn (if `is_in`) or strcspn on the emulated memory."""
         wanted = self._string(characters)
         spanned = itertools.takewhile(lambda byte: (byte in wanted) == is_in, self._string(text))
         return sum(1 for _ in spanned)
 
     def _string(self, at: int) -> bytes:
-        """The bytes from this address up to the next zero."""
+        """Read a NUL-terminated string from the emulated memory."""
         end = at
         while self._cpu.mem_read(end, 1) != b"\0":
             end += 1
@@ -233,8 +244,7 @@ class OfficialInterpreter:
         return 0
 
     def _ciphered(self, context: int, encrypts: int, mode, data: int, size: int) -> bytes:
-        """Encrypt or decrypt with AES. A context begins with the size of its key, a flag, and the
-        key."""
+        """Encrypt or decrypt with AES. The context starts with the key size, a flag and the key."""
         key = self._cpu.mem_read(context + 2, *self._cpu.mem_read(context, 1))
         cipher = Cipher(algorithms.AES(bytes(key)), mode)
         there = cipher.encryptor() if encrypts else cipher.decryptor()
@@ -242,8 +252,9 @@ class OfficialInterpreter:
 
 
 def with_firmware(sources: dict[str, bytes]) -> bytes:
-    """The official application for the ESP32-C3, with our firmware and with more modules, {name:
-    source}."""
+    """Return the official ESP32-C3 application with our firmware and `sources` ({name: source})
+    frozen in.
+    """
     more = {name: build.compiled(name, source) for name, source in sources.items()}
     official = images.get(images.KINDS["ESP32-C3"]).application[1]
     return freeze(official, build.modules() | more)
@@ -259,8 +270,7 @@ def _stop_after(limit_s: float, cpu: unicorn.Uc, returned: threading.Event) -> N
 
 
 def _on_new_page(cpu, address: int, access: int, page, _) -> bool:
-    """The processor calls this when it first uses a page of memory, to ask what is allowed
-    there."""
+    """Grant access rights for a memory page. The emulator calls this on a TLB miss."""
     page.paddr = address
     page.perms = unicorn.UC_PROT_ALL if address >= _CODE else _READ_WRITE
     return True

@@ -1,8 +1,9 @@
-"""Measures how much of a board's heap raftnow needs: `make ram`.
+"""Measure raftnow's heap usage on a board: `make ram`.
 
-A cluster of five runs in the simulator, which records all inputs of the leader and of a follower.
-Both then run again in the official MicroPython with the same inputs. The heap is measured before
-and after every turn of the loop."""
+A cluster of five runs in the simulator, which records all inputs of the leader and of one follower.
+Both are then replayed on the official MicroPython image, and the heap is measured before and after
+every iteration of the main loop.
+"""
 
 import functools
 import json
@@ -32,7 +33,7 @@ _SEED = 8
 _LIMIT_MS = 60_000
 _LIMIT_S = 600  # of CPU time, for a trace
 
-# The most bytes that are allowed. 64 bytes of garbage are two tuples with ESP-NOW's counters.
+# The limits, in bytes. 64 bytes of garbage are two tuples with ESP-NOW's counters.
 LIMITS = {"basic_heap_bytes": 54_000, "full_heap_bytes": 65_000, "idle_alloc_bytes": 64}
 LIMITS |= {"gateway_bytes": 3000, "active_gateway_bytes": 8000}
 
@@ -43,8 +44,11 @@ async def main(cluster):
 
 
 class LoadProfile(NamedTuple):
-    """`command(n)`: the bytes of the nth write. `app`: an app on the nodes. `needs_compaction`: the
-    log and all sessions are full."""
+    """A workload for the measurement.
+
+    `command(n)` returns the nth write, and `app` is the source of the nodes' app. With
+    `needs_compaction`, the log and the session table are filled.
+    """
 
     command: Callable[[int], bytes]
     app: str = ""
@@ -64,8 +68,15 @@ PROFILES = {
 
 
 def measure(on_progress: Callable[[str], None] = print) -> dict:
-    """Returns a dict for JSON: bytes by name, and `above_goal`, {name: bytes above the limit}; `ok`
-    if that is empty. Raises rigs.ram.interpreter.ProgramError."""
+    """Run all profiles.
+
+    Returns:
+        The JSON report: bytes by name, and `above_goal`, {name: bytes above its limit}. `ok` is
+            true if that is empty.
+
+    Raises:
+        ProgramError: A replay failed.
+    """
     nodes = {}
     for name, profile in PROFILES.items():
         simulation = Simulation(profile)
@@ -97,7 +108,7 @@ def measure(on_progress: Callable[[str], None] = print) -> dict:
 
 
 def gateway_memory() -> dict:
-    """Bytes for the connection to the MQTT broker, on each node and on the connected one."""
+    """Return the gateway's heap usage in bytes, on every node and on the active gateway."""
     with OfficialInterpreter(
         with_firmware({ACTIVE_GATEWAY.name: ACTIVE_GATEWAY.read_bytes()})
     ) as chip:
@@ -105,8 +116,11 @@ def gateway_memory() -> dict:
 
 
 class Simulation:
-    """Runs the simulated cluster: `idle_ms` without a write, then `writes`. Unless it `is_short`,
-    the log becomes full, and a snapshot is sent. `traces`: of the leader and a follower, by id."""
+    """A recorded simulation: `idle_ms` without writes, then `writes`.
+
+    Unless it `is_short`, the log fills up and a snapshot is sent. `traces` holds the traces of the
+    leader and of one follower, by node id.
+    """
 
     def __init__(self, profile, idle_ms=5000, writes=20, is_short=False):
         self.profile = profile
@@ -121,7 +135,7 @@ class Simulation:
         follower = next(node_id for node_id in world.nodes if node_id != leader)
         self.traces = {node_id: self._traces[node_id] for node_id in (leader, follower)}
         self._write(follower)  # this opens its session
-        world.run(2000)  # until nodes have made the key for messages on other channels
+        world.run(2000)  # until the nodes have derived the discovery key
         self._phase("idle")
         world.run(idle_ms)
         self._phase("writes")
@@ -148,7 +162,7 @@ class Simulation:
         assert world.leader() == leader
 
     def _crowd(self):
-        """Open all sessions, and let all nodes write as much as they can at once."""
+        """Open all sessions, and let all nodes write concurrently at full rate."""
         self._phase("crowd")
         world = self.world
         for _ in range(SESSIONS_MAX):
@@ -173,11 +187,16 @@ class Simulation:
 
 
 class Replayed:
-    """Runs board `node_id` of a `simulation` again in the official MicroPython, with its `trace`.
-    Results, in bytes: `modules` ({name: bytes}) and `code`, their sum; `heap`: the most that is in
-    use between two turns; `peak`: the same with the garbage of a turn; `idle` and `tags`: garbage
-    for each heartbeat, without its signature and for it; `write`: garbage for each write at this
-    node. Raises ProgramError."""
+    """The replay of one node of a `simulation` on the official image. Raises ProgramError.
+
+    Attributes:
+        modules: {module name: bytes of heap}; `code` is their sum.
+        heap: The most bytes in use between two loop iterations.
+        peak: The same, including one iteration's garbage.
+        idle: Bytes of garbage per heartbeat, without authentication.
+        tags: Bytes of garbage per heartbeat for authentication.
+        write: Bytes of garbage per write at this node.
+    """
 
     def __init__(self, simulation, node_id, trace):
         node = simulation.world.nodes[node_id]
@@ -195,7 +214,7 @@ class Replayed:
             ]
         fakes, *lines, end = map(json.loads, told)
         state = [node.raft.term, node.raft.commit_index, node.raft.applied_index]
-        assert end["state"] == state, "the node did something else than in the simulator"
+        assert end["state"] == state, "the node behaved differently from the simulator"
         self.modules = {line["module"]: line["size"] for line in lines if "module" in line}
         self.code = sum(self.modules.values())
         turns = [line for line in lines if "used" in line]
@@ -217,13 +236,14 @@ class Replayed:
 
 @functools.cache
 def _application():
-    """MicroPython with the firmware and replay.py."""
+    """Return the official application with the firmware and replay.py frozen in."""
     return with_firmware({path.name: path.read_bytes() for path in (CODE, FLASH)})
 
 
 def _left(turns, phase, crypto):
-    """Bytes that the turns of a phase have left behind: (what is the node's own, what opening and
-    sealing frames took, which is `crypto` for one of each)."""
+    """Return the garbage of a phase in bytes: (the node's own, that of encryption and
+    authentication). `crypto` is the garbage for one received and one sent frame.
+    """
     now, left, tags = None, 0, 0
     for turn in turns:
         now = turn["phase"] or now

@@ -1,5 +1,7 @@
-"""Runs in the official MicroPython: the real firmware with fake hardware. It gets the inputs of a
-trace (trace.py), measures the heap before and after every turn, and prints lines of JSON."""
+"""Replay a trace (trace.py) to the real firmware with fake hardware, on the official image.
+
+It measures the heap before and after every loop iteration, and prints lines of JSON.
+"""
 
 import asyncio  # noqa: F401  before the fake `time`
 import builtins
@@ -16,7 +18,7 @@ from memory_flash import SECTOR, MemoryFlash  # of tools/sim
 MEMORY_AT = 0x20000000  # memory outside the heap: for journal, file system and trace
 SECTORS = 64  # flash sectors, for the journal and again for the file system
 _FRAME = 250
-_WAITING = 40  # at most so many frames arrive between two turns
+_WAITING = 40  # at most this many frames arrive between two iterations
 _SPINS = 200
 _READY = 8  # sectors that should be erased before they are needed
 
@@ -44,15 +46,15 @@ class _Chip:
         self.lengths = [0] * _WAITING
         self.first = self.count = 0
         self.heard = self.sent_ever = 0
-        self.sent = 0  # frames that were sent in this turn
-        self.spent = 0  # bytes of garbage that the fakes have made in this turn
+        self.sent = 0  # frames sent in this iteration
+        self.spent = 0  # bytes of garbage from the fakes in this iteration
 
 
 chip = _Chip()
 
 
 def _apart(function):
-    """`function` of a fake. Its garbage is counted separately, in chip.spent."""
+    """Wrap a fake's `function`, so that its garbage is counted separately in chip.spent."""
 
     def call(*arguments):
         before = gc.mem_alloc()
@@ -64,7 +66,7 @@ def _apart(function):
 
 
 def partition(at):
-    """A flash in the memory outside the heap, from `at` on."""
+    """Return a flash partition in the memory outside the heap, starting at `at`."""
     return MemoryFlash(image=uctypes.bytearray_at(MEMORY_AT + at, SECTOR * SECTORS))
 
 
@@ -130,7 +132,7 @@ class TraceReader:
         self._at = 0
 
     def next(self):
-        """The next line; None at the end."""
+        """Return the next line, or None at the end."""
         if not self._memory[self._at]:
             return None
         end = self._memory.find(b"\n", self._at)
@@ -172,7 +174,7 @@ def put_fakes():
             Partition=_Fake(TYPE_DATA=1, find=lambda kind, label: found),
             NVS=NVS,
             HEAP_DATA=4,
-            idf_heap_info=lambda kind: [(0, 0, 0, 0)],  # this heap takes nobody's memory
+            idf_heap_info=lambda kind: [(0, 0, 0, 0)],  # no ESP-IDF heap is modelled
         ),
         "network": _Fake(WLAN=wlan, STA_IF=0, AP_IF=1),
         "espnow": _Fake(
@@ -181,7 +183,7 @@ def put_fakes():
         "select": _Fake(poll=_Fake(register=_nothing, ipoll=lambda ms: None), POLLIN=1),
         "time": _Fake(time, ticks_ms=lambda: chip.ticks_ms, sleep_ms=lambda ms: None),
         "os": _Fake(os, urandom=_apart(lambda n: unhexlify(chip.draws.pop(0)))),
-        # A garbage collection within a turn would hide the garbage of that turn.
+        # A collection within an iteration would hide that iteration's garbage.
         "gc": _Fake(gc, collect=lambda: None),
     }
     sys.modules.update(fakes)
@@ -198,8 +200,9 @@ def put_files(files):
 
 
 def weigh_modules():
-    """From now on, print how many bytes each module of the firmware needs, without the modules that
-    it imports."""
+    """Hook imports to print each firmware module's heap usage, excluding the modules that it
+    imports.
+    """
     load = builtins.__import__
     inner = [0]
 
@@ -235,8 +238,9 @@ def take(line):
 
 
 def replay_step(node):
-    """Replaces Node.step: runs the next turn of the trace, and the commands before it. Prints how
-    much of the heap was in use, and how much garbage was made."""
+    """Replace Node.step: replay the trace's next iteration and the commands before it, and print
+    the heap usage and the garbage.
+    """
     while True:
         gc.collect()
         used = gc.mem_alloc()
@@ -253,7 +257,7 @@ def replay_step(node):
             node.driver.replica.propose(command, _nothing)
         left = gc.mem_alloc() - start - chip.spent
         if chip.draws or chip.count or chip.sent != line["sent"]:
-            raise ValueError("this node does something else than in the simulator")
+            raise ValueError("this node behaves differently from the simulator")
         _rest(node.driver.journal.storage)
         tell(phase=line.get("phase"), used=used, left=left, frames=[heard, chip.sent])
         if command is None:
@@ -261,17 +265,19 @@ def replay_step(node):
 
 
 def _rest(storage):
-    """Erase flash sectors. In the simulator, the loop did that in quiet moments, which are not in
-    the trace. Without erased sectors, a leader would transfer leadership."""
+    """Erase flash sectors in advance. The simulator did that in idle steps, which are not in the
+    trace; without erased sectors, a leader would transfer leadership.
+    """
     while storage.dirty and storage.ready < _READY:
         storage.background_erase()
 
 
 def end(node):
-    """Print the state of this node, and the garbage of a turn without work, and of checking and
-    signing a frame."""
+    """Print the node's final state, and the garbage of an idle iteration and of authenticating a
+    frame.
+    """
     raft = node.driver.raft
-    for _ in range(_SPINS):  # the first turns still do what was left for a quiet moment
+    for _ in range(_SPINS):  # the first iterations still do deferred background work
         chip.spent = 0
         start = gc.mem_alloc()
         step(node)

@@ -1,4 +1,4 @@
-"""Replaces the functions in the ESP32-C3's ROM that MicroPython uses, by their addresses."""
+"""Replacements, by address, for the ESP32-C3 ROM functions that MicroPython uses."""
 
 import ctypes
 import operator
@@ -43,9 +43,9 @@ def _zeros_behind(value):
     return (value & -value).bit_length() - 1
 
 
-# Arithmetic for which the processor has no instructions, with GCC's names: (arguments and answer as
-# in the module struct, function). The ROM has more, for floats. Our programs do not need them; one
-# that does stops with an error.
+# GCC's helpers for arithmetic that the CPU lacks: (argument and result types as struct format
+# characters, function). The ROM also has floating-point helpers; a script that needs one stops with
+# an error.
 ARITHMETIC = {
     0x40000788: ("I>I", _swap_bytes),  # __bswapsi2
     0x4000079C: ("I>I", _zeros_before),  # __clzsi2
@@ -56,5 +56,5 @@ ARITHMETIC = {
     0x400008BC: ("QQ>Q", operator.mod),  # __umoddi3
 }
 
-# {letter for an answer: its C type}
+# {format character of a result: its C type}
 TYPES = {"I": ctypes.c_uint32, "q": ctypes.c_int64, "Q": ctypes.c_uint64}

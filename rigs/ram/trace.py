@@ -1,11 +1,12 @@
-"""Records all inputs of a simulated node: frames, commands and random numbers. So the same node
-can run again in the official MicroPython."""
+"""Record all inputs of a simulated node (frames, commands and random numbers), for a replay on the
+official image.
+"""
 
 from functools import partial
 
 
 class _RecordedRandom:
-    """A node's random numbers, which it records."""
+    """A random number generator that records what it returns."""
 
     def __init__(self, random, drawn):
         self._random = random
@@ -23,9 +24,12 @@ class _RecordedRandom:
 
 
 class TraceRecorder:
-    """Records `node` (a tools.sim.node.SimulatedNode that is not switched on yet). Each of `lines`
-    has the time `ms`, the random numbers `draws`, the number of frames `sent`, and the received
-    `frames` or a `command`. The first line of a phase has its name."""
+    """Records the inputs of `node`, a SimulatedNode that has not been started yet.
+
+    Each item of `lines` has the time `ms`, the random numbers `draws`, the number of frames `sent`,
+    and either the received `frames` or a `command`. The first item of a phase also has the phase's
+    name.
+    """
 
     def __init__(self, node):
         self._node = node

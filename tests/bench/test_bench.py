@@ -1,4 +1,4 @@
-"""Small runs of all benchmarks: the results are plausible, and the same for the same seed."""
+"""Small runs of all benchmarks: the results are plausible, and deterministic for a seed."""
 
 import json
 import sys
@@ -19,7 +19,7 @@ from tests.portable.testbed import Testbed
 
 
 @pytest.mark.slow
-def test_airtime_is_never_below_the_floor_and_follows_from_the_seed():
+def test_airtime_is_deterministic_and_never_below_the_floor():
     result = benchmarks.airtime(6, (3, 5), (0.0, 0.2))
     assert result == benchmarks.airtime(6, (3, 5), (0.0, 0.2))
     assert [(r["nodes"], r["loss"]) for r in result["rows"]] == [
@@ -58,23 +58,24 @@ def test_failover_takes_an_election_timeout():
 
 
 @pytest.mark.slow
-def test_twenty_nodes_in_a_room():
-    """Once, votes kept all processors busy for seconds, and learners delayed the writes."""
+def test_twenty_nodes_elect_and_write_quickly():
+    """Regression: votes kept all CPUs busy for seconds, and learners delayed writes."""
     result = benchmarks.site(20, 3)
     many = result["rows"][-1]
     assert 150 < many["first_leader"] < 500
-    assert BenchCluster(20, 0.1, 82).first_leader_ms < 500  # at first, three ask at the same time
+    assert BenchCluster(20, 0.1, 82).first_leader_ms < 500  # three nodes campaign at once
     assert result["ratio"] < 1.5 and many["leader_median"] < 40
 
 
-def test_writes_go_on_while_the_leader_hands_over():
+def test_writes_continue_during_a_leadership_transfer():
     row = benchmarks.hand_over(10, 5, (0.0,))["rows"][0]
     assert row["stays_median"] < row["leaves_median"] < 80
 
 
 def calls_for(writes):
-    """How many functions a node calls for each write, if its app makes so many `writes` at
-    once. The node is alone, so it does not wait for others."""
+    """Return the function calls per write on a single node whose app makes this many concurrent
+    `writes`.
+    """
     testbed = Testbed(1)
     testbed.boot(1)
     testbed.run(1000)
@@ -92,13 +93,13 @@ def calls_for(writes):
     return len(called) / writes
 
 
-def test_a_write_costs_less_if_others_wait():
-    """Once, each write looked at all that waited, and each had its own entry."""
+def test_concurrent_writes_are_cheaper_than_single_ones():
+    """Regression: each write scanned all pending writes, and had a log entry of its own."""
     assert calls_for(32) < calls_for(16) < 50
 
 
 @pytest.mark.slow
-def test_a_node_that_missed_more_than_the_log_keeps_gets_a_snapshot():
+def test_node_behind_the_compacted_log_receives_a_snapshot():
     near, many_near, far, many_far = benchmarks.catch_up(((3, 0), (400, 0)), 7, 1)["rows"]
     assert near["snapshots"] == many_near["snapshots"] == 0
     assert far["snapshots"] == 1 and many_far["snapshots"] == 3
@@ -121,18 +122,18 @@ def test_a_node_gets_each_chunk_of_a_snapshot_once():
     cluster.settled()
     leader = cluster.world.nodes[cluster.world.leader()].raft
     chunks = len(off) * -(-len(leader.snapshot.data) // FREE_IN_SNAPSHOT)
-    for kind in (SNAPSHOT, SNAPSHOT_ACK):  # one may meet a heartbeat on the air, and comes again
+    for kind in (SNAPSHOT, SNAPSHOT_ACK):  # one may collide with a heartbeat and be retransmitted
         assert chunks <= sum(said == kind for said, _ in kinds) <= chunks + 1
     assert sum(kind == APPEND and is_long for kind, is_long in kinds) <= 3 * len(off)
 
 
 @pytest.mark.slow
-def test_a_leader_stays_in_layouts_where_all_hear_each_other():
+def test_leader_is_stable_in_fully_connected_topologies():
     near, *_, lossy = layouts.layouts(minutes=0.2)["rows"]
     assert near["changes_an_hour"] == 0 < near["acks_a_second"] and lossy["layout"].startswith("60")
 
 
-def test_a_table_and_a_file(tmp_path, monkeypatch):
+def test_benchmark_prints_a_table_and_writes_a_json_file(tmp_path, monkeypatch):
     monkeypatch.setitem(report.BENCHMARKS, "latency", small_latency)
     console = Console(record=True, width=160)
     result = report.bench(["latency"], tmp_path, console)
@@ -153,14 +154,15 @@ def test_a_jammed_channel_loses_no_committed_writes():
 
 
 @pytest.mark.slow
-def test_the_share_of_the_channel_is_kept():
-    """However many writes there are. In these two seconds, a burst may use the share of one
-    more."""
+def test_writes_stay_within_the_airtime_limit():
+    """The limit holds at any offered load. In these two seconds, a burst may use one more second's
+    share.
+    """
     wide, narrow = [benchmarks.throughput((400,), 4, 5)["rows"][i] for i in (1, 0)]
     assert narrow["airtime_share"] < 0.30 * 5 / 4 + 0.02
     assert wide["elections"] == narrow["elections"] == 0
-    # At 1 Mbit/s; and in a room of ESP32-C6, which send so, with one board that takes them to be as
-    # fast as itself.
+    # At 1 Mbit/s; and among ESP32-C6 boards, which always send at that rate, with one node that
+    # assumes that they are as fast as itself.
     for share, settings in ((10, {"rate": FAR}), (30, {"slow": (1, 2, 3, 4)})):
         few = BenchCluster(5, airtime_percent=share, **settings)
         few.warm_up()
@@ -170,7 +172,7 @@ def test_the_share_of_the_channel_is_kept():
         assert (few.busy_us() - before_us) / 4e6 < share / 100 * 5 / 4 + 0.06
 
 
-def test_reads_keep_to_the_share_of_the_channel():
+def test_reads_stay_within_the_airtime_limit():
     cluster = BenchCluster(5, rate=FARTHEST)
 
     def ask(seconds):

@@ -13,22 +13,22 @@ def simulation():
     return measure.Simulation(measure.PROFILES["full"], idle_ms=1000, writes=2, is_short=True)
 
 
-def test_a_node_does_the_same_in_the_simulator_and_in_the_official_micropython(simulation):
-    """`Replayed` raises if it does not."""
+def test_replay_on_the_official_image_matches_the_simulator(simulation):
+    """`Replayed` raises if the node diverges."""
     node_id, trace = next(iter(simulation.traces.items()))
     replayed = measure.Replayed(simulation, node_id, trace)
     assert replayed.peak > replayed.heap > replayed.code > 10_000
     assert replayed.modules["raft.core"] > 1000 and "firmware.cluster" in replayed.modules
 
 
-def test_the_connection_to_a_broker_leaves_space_for_apps():
+def test_gateway_leaves_heap_for_apps():
     taken = measure.gateway_memory()
     assert 1000 < taken["gateway_bytes"] < taken["active_gateway_bytes"]
     assert all(size <= measure.LIMITS[name] for name, size in taken.items())
 
 
-def test_a_node_that_does_something_else_is_noticed(simulation):
+def test_diverging_replay_is_detected(simulation):
     node_id, trace = next(iter(simulation.traces.items()))
     trace.lines[-1]["sent"] += 1
-    with pytest.raises(ProgramError, match="something else than in the simulator"):
+    with pytest.raises(ProgramError, match="differently from the simulator"):
         measure.Replayed(simulation, node_id, trace)

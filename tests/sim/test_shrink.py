@@ -90,10 +90,10 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
 
 
 def test_a_run_that_breaks_nothing_is_not_shrunk():
-    with pytest.raises(NotShrunk, match="seed 1 breaks nothing"):
+    with pytest.raises(NotShrunk, match="seed 1 violates no invariant"):
         shrink(1, NODES, 2)
     rejected = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
-    assert rejected.exit_code == 1 and "breaks nothing" in rejected.stderr
+    assert rejected.exit_code == 1 and "violates no invariant" in rejected.stderr
 
 
 @pytest.mark.parametrize("words", [("play", "no-such-file"), ("play", ".")])
