@@ -68,7 +68,7 @@ lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VEN
 	@$(BIN)/ruff check --quiet .
 	@$(BIN)/lint-imports --no-cache --no-logo
 	@$(BIN)/basedpyright
-	@$(BIN)/basedpyright --project pyright-host.json
+	@$(BIN)/basedpyright --project pyright-host.json --pythonpath $(BIN)/python
 
 sim: $(VENV)/base.installed ## one simulator run with random faults; SEED=n chooses it
 	@$(RIGS) sim $(SEED:%=--seed %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)

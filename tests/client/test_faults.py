@@ -140,7 +140,7 @@ with Link.to(ClusterConfig.load(sys.argv[1])) as link:
 def test_a_mute_leader_is_replaced_and_recovers_without_the_client():
     with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
         old = link.wait_leader(WAIT_S)
-        path = str(running.nodes.directory / "cluster.toml")
+        path = str(running.boards.directory / "cluster.toml")
         command = [sys.executable, "-c", GONE, path, "mute %d for 2 s" % old]
         done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S)
         assert done.stdout == "node %d: done\n" % old, done.stderr
@@ -148,8 +148,8 @@ def test_a_mute_leader_is_replaced_and_recovers_without_the_client():
         seen = link.client.nodes[old]
         muted_ms = seen.last_seen_ms
         assert link.run(lambda: seen.last_seen_ms > muted_ms + 1000, WAIT_S)
-        assert running.nodes.boots(running.node(old)) == 1
+        assert running.boards.boots(running.board(old)) == 1
         words = ["fault", "reboot", str(old), "--cluster", path]
         done = CliRunner().invoke(cli.app, words)
         assert done.exit_code == 0, done.output
-        assert link.run(lambda: running.nodes.boots(running.node(old)) == 2, WAIT_S)
+        assert link.run(lambda: running.boards.boots(running.board(old)) == 2, WAIT_S)
