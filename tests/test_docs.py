@@ -168,3 +168,17 @@ def test_the_site_is_made_and_loads_nothing_from_elsewhere():
         assert re.findall(loads, page.read_text()) == []
     for style in (ROOT / "build" / "site").rglob("*.css"):
         assert not re.search(r"url\(.?(https?:)?//", style.read_text())
+
+
+def test_anchors_in_links_match_a_heading():
+    def anchors(path):
+        headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
+        return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+    links = [
+        (document.parent / name if name else document, anchor, document.name)
+        for document in DOCUMENTS
+        for name, anchor in re.findall(r"\]\(([^):#]*)#([^)]+)\)", document.read_text())
+    ]
+    assert links
+    assert [(source, anchor) for path, anchor, source in links if anchor not in anchors(path)] == []
