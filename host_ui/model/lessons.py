@@ -7,9 +7,9 @@ from raftnow.host_ui.model.recording import ANSWER, QUESTION
 # {name of the scenario: title}, from easy to difficult.
 LESSONS = {
     "split_vote": "Two nodes ask for votes at once",
-    "minority_heals": "The leader is on the smaller side",
+    "minority_heals": "The leader is in the minority partition",
     "all_lose_power": "All nodes lose power",
-    "missed_change": "A node that missed a change wants to lead",
+    "missed_change": "A node that missed a write campaigns",
     "stale_tail": "A follower has a longer log than its leader",
     "figure_8": "Figure 8: an old entry on three of five nodes",
 }

@@ -14,7 +14,7 @@ from raftnow.tools.sim.world import World
 
 A, B, C, D, E = (b"\x02RAFT" + bytes([n]) for n in range(1, 6))
 DIFS_US = PROFILES["radio"].difs_us
-HIDDEN = {A: (0, 0), B: (300, 0), C: (150, 0)}  # A and B are heard at C, and not by each other
+HIDDEN = {A: (0, 0), B: (300, 0), C: (150, 0)}  # hidden terminals: A and B reach C, not each other
 
 
 def stations(profile="plain", seed=1, macs=(A, B, C), positions=None):
@@ -31,19 +31,19 @@ def air():
     return stations()
 
 
-def told(air, until_us=None):
-    """Everything that happens on the air until `until_us`, or until nothing is left to happen."""
+def events_of(air, until_us=None):
+    """Return all events until `until_us`, or until none is pending."""
     found = []
     while (due_us := air.next_us()) is not None and (until_us is None or due_us <= until_us):
         found += air.advance(due_us)
     return found
 
 
-def heard_by(air, src, now_us=0):
-    """The stations that receive a single frame, which is sent at `now_us`."""
-    told(air, now_us)
+def receivers_of(air, src, now_us=0):
+    """Send one frame at `now_us`, and return the stations that receive it."""
+    events_of(air, now_us)
     air.submit(now_us, src, 50)
-    return [mac for _, _, heard, _ in told(air) for mac, _ in heard]
+    return [mac for _, _, deliveries, _ in events_of(air) for mac, _ in deliveries]
 
 
 # Airtime.
@@ -61,30 +61,30 @@ def heard_by(air, src, now_us=0):
         (1470, 1, 192 + 8 * (36 + 6 * 7 + 1470)),  # six vendor elements
     ],
 )
-def test_airtime_by_the_formulas_of_the_standard(length, rate, us):
+def test_airtime_matches_the_802_11_formulas(length, rate, us):
     assert airtime_us(length, rate) == us
 
 
-def test_nodes_know_how_long_their_frames_take():
+def test_firmware_airtime_estimate_matches_the_model():
     for rate, mbits in MBITS.items():
         for length in (40, 60, 250):
             exact_us = airtime_us(length, mbits)
             assert abs(airtime.airtime_us(length, rate) - exact_us) < 0.03 * exact_us
 
 
-# Broadcasts of 250 bytes a second that one ESP32 got through to another, by Mbit/s
+# Measured throughput between two ESP32s, in 250-byte broadcasts per second, by Mbit/s
 # (blogs.ntu.edu.sg/ps9888-2020-g16, "ESP-NOW data transfer", 2020).
 @pytest.mark.parametrize("rate, measured", [(1, 404), (6.5, 2009), (11, 1988), (54, 3852)])
-def test_a_radio_sends_as_many_frames_as_were_measured(rate, measured):
+def test_throughput_matches_published_measurements(rate, measured):
     air = stations("radio", macs=(A, B))
     air.station(A, rate=rate)
-    heard = now_us = 0
+    deliveries = now_us = 0
     while now_us < 1_000_000:
         air.submit(now_us, A, 250)
         while (due_us := air.next_us()) is not None:
             now_us = due_us
-            heard += sum(len(mac) for _, _, mac, _ in air.advance(now_us))
-    assert 0.9 * measured < heard < 1.1 * measured
+            deliveries += sum(len(mac) for _, _, mac, _ in air.advance(now_us))
+    assert 0.9 * measured < deliveries < 1.1 * measured
 
 
 # The plain medium.
@@ -100,20 +100,20 @@ def test_a_frame_is_delivered_when_it_ends(air):
     assert air.next_us() is None
 
 
-def test_a_channel_carries_one_frame_at_a_time_in_the_order_in_which_they_came(air):
+def test_channel_carries_one_frame_at_a_time_in_fifo_order(air):
     air.station(D, channel=6)
     for number, mac in enumerate((A, B, A, D, C, B)):
         air.submit(10, mac, 50, token=number)
-    found = [frame for _, frame, _, _ in told(air) if frame.sender.mac != D]
+    found = [frame for _, frame, _, _ in events_of(air) if frame.sender.mac != D]
     assert [frame.token for frame in found] == [0, 1, 2, 4, 5]
     assert [frame.begin_us for frame in found] == [10 + n * airtime_us(50) for n in range(5)]
     assert air.stats()["channels"]["1"]["busy_us"] == 5 * airtime_us(50)
 
 
-def test_a_full_radio_drops_the_newest(air):
+def test_full_transmit_queue_drops_the_newest_frame(air):
     for number in range(QUEUE_MAX + 2):
         air.submit(0, A, 50, token=number)
-    found = [(frame.token, heard != []) for _, frame, heard, _ in told(air)]
+    found = [(frame.token, deliveries != []) for _, frame, deliveries, _ in events_of(air)]
     dropped = [(QUEUE_MAX, False), (QUEUE_MAX + 1, False)]
     assert found == dropped + [(number, True) for number in range(QUEUE_MAX)]
     assert air.lost["overflow"] == 2
@@ -123,7 +123,7 @@ def test_a_full_radio_drops_the_newest(air):
 
 
 class Draws(random.Random):
-    """Random numbers that give these backoffs, one after another."""
+    """A random source that returns the given backoffs in order."""
 
     def __init__(self, *slots):
         super().__init__(1)
@@ -138,7 +138,7 @@ def test_an_interrupted_backoff_continues():
     air.rng = Draws(10, 2)
     air.submit(0, A, 50)  # would begin after DIFS and 10 slots
     air.submit(2 * SLOT_US, B, 50)  # begins when four of A's slots are over
-    (b, a) = [frame for _, frame, _, _ in told(air)]
+    (b, a) = [frame for _, frame, _, _ in events_of(air)]
     assert b.begin_us == DIFS_US + 4 * SLOT_US
     assert a.begin_us == b.end_us + DIFS_US + (10 - 4) * SLOT_US
 
@@ -151,23 +151,24 @@ def test_frames_that_begin_within_one_slot_collide(apart_us, collide):
     air.rng = Draws(3, 3, 0)
     air.submit(0, A, 50)
     air.submit(apart_us, B, 50)
-    assert [len(heard) for _, _, heard, _ in told(air)] == ([0, 0] if collide else [2, 2])
+    assert [len(deliveries) for _, _, deliveries, _ in events_of(air)] == (
+        [0, 0] if collide else [2, 2]
+    )
     assert air.lost["collision"] == air.lost["deaf"] == (2 if collide else 0)
 
 
 def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
-    """Frames overlap only if they begin in the same slot. Each frame is finished once. Frames that
-    overlap count as busy time once."""
+    """Also, each frame completes once, and overlapping frames count as busy time only once."""
     dice = random.Random(1)
     positions = {mac: (dice.uniform(0, 30), dice.uniform(0, 30)) for mac in (A, B, C, D, E)}
     air = stations("radio", 1, (A, B, C, D, E), positions)
     sent = []
     for now_us in range(0, 2_000_000, 20_000):
-        sent += told(air, now_us)
+        sent += events_of(air, now_us)
         for mac in air.stations:
             for _ in range(2):
                 air.submit(now_us + dice.randrange(2), mac, dice.randrange(20, 200))
-    sent = sorted([frame for _, frame, _, _ in sent + told(air)], key=lambda f: f.begin_us)
+    sent = sorted([frame for _, frame, _, _ in sent + events_of(air)], key=lambda f: f.begin_us)
     assert len(sent) == 1000 == len({id(frame) for frame in sent})
     apart = [b.begin_us - a.begin_us for a, b in itertools.pairwise(sent) if b.begin_us < a.end_us]
     assert apart and max(apart) < SLOT_US
@@ -179,54 +180,53 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
 # Distance.
 
 
-def test_two_nodes_that_do_not_hear_each_other_collide_at_a_third():
+def test_hidden_terminals_collide_at_a_third_station():
     air = stations("radio", positions=HIDDEN)
     air.submit(0, A, 250)
     air.submit(900, B, 250)  # long after A has begun
-    assert [heard for _, _, heard, _ in told(air)] == [[], []]
+    assert [deliveries for _, _, deliveries, _ in events_of(air)] == [[], []]
     air.place(B, (100, 0))
     air.submit(1_000_000, A, 250)
     air.submit(1_000_900, B, 250)
-    assert [len(heard) for _, _, heard, _ in told(air)] == [2, 2]
+    assert [len(deliveries) for _, _, deliveries, _ in events_of(air)] == [2, 2]
 
 
 @pytest.mark.parametrize("metres, received", [(90, True), (100, False)])
-def test_a_much_stronger_frame_is_received(metres, received):
-    """A signal loses 30 dB for each tenfold distance, so 10 dB are a ratio of 10 ** (1/3) =
-    2.15."""
+def test_much_stronger_frame_survives_a_collision(metres, received):
+    """Path loss is 30 dB per tenfold distance, so 10 dB is a ratio of 10 ** (1/3) = 2.15."""
     air = stations("radio", positions={**HIDDEN, C: (metres, 0)})
     air.submit(0, A, 250)
     air.submit(900, B, 250)
-    heard = {frame.sender.mac: [mac for mac, _ in h] for _, frame, h, _ in told(air)}
-    assert heard == {A: [C] if received else [], B: []}
+    deliveries = {frame.sender.mac: [mac for mac, _ in h] for _, frame, h, _ in events_of(air)}
+    assert deliveries == {A: [C] if received else [], B: []}
 
 
 def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
     air = stations("radio", positions={A: (0, 0), B: (0, 10), C: (60, 80)})
     air.submit(0, A, 9)
-    assert told(air)[0][2] == [(B, -50), (C, -80)]
+    assert events_of(air)[0][2] == [(B, -50), (C, -80)]
     for number, (rate, row) in enumerate(RATES.items(), 1):
         for mac in (A, B):
             air.station(mac, rate=rate)
         metres = 10 ** ((20 - 40 - row.dbm) / 30)
         for share, hears in ((0.9, True), (1.1, False)):
             air.place(B, (metres * share, 0))
-            heard = heard_by(air, A, 10**8 * number + round(10**7 * share))
-            assert (B in heard) == hears, rate
+            deliveries = receivers_of(air, A, 10**8 * number + round(10**7 * share))
+            assert (B in deliveries) == hears, rate
 
 
-# Faults of links.
+# Link faults.
 
 
 def test_loss_can_be_set_for_all_links_or_for_one(air):
     air.set_loss(1.0)
     air.set_loss(0.0, A, B)
-    assert heard_by(air, A) == [B]
+    assert receivers_of(air, A) == [B]
     air.set_loss(0.0)
-    assert heard_by(air, A, 10_000) == [B, C]
+    assert receivers_of(air, A, 10_000) == [B, C]
     air.set_loss(0.2)
-    heard = sum(len(heard_by(air, A, n * 10_000)) for n in range(2, 2002))
-    assert 0.77 < heard / 4000 < 0.83
+    deliveries = sum(len(receivers_of(air, A, n * 10_000)) for n in range(2, 2002))
+    assert 0.77 < deliveries / 4000 < 0.83
     with pytest.raises(ValueError):
         air.set_loss(1.5)
 
@@ -234,54 +234,56 @@ def test_loss_can_be_set_for_all_links_or_for_one(air):
 def test_a_cut_affects_one_direction_and_only_later_frames(air):
     air.submit(0, A, 50)
     air.cut(A, B)
-    assert [len(heard) for _, _, heard, _ in told(air)] == [2]
-    assert heard_by(air, A, 10_000) == [C]
-    assert heard_by(air, B, 20_000) == [A, C]
+    assert [len(deliveries) for _, _, deliveries, _ in events_of(air)] == [2]
+    assert receivers_of(air, A, 10_000) == [C]
+    assert receivers_of(air, B, 20_000) == [A, C]
     air.heal(A, B)
-    assert heard_by(air, A, 30_000) == [B, C]
+    assert receivers_of(air, A, 30_000) == [B, C]
 
 
 def test_a_node_can_be_in_two_groups_of_a_partition(air):
     air.partition([[A, B], [B, C]])
-    assert heard_by(air, A) == [B]
-    assert heard_by(air, B, 10_000) == [A, C]
+    assert receivers_of(air, A) == [B]
+    assert receivers_of(air, B, 10_000) == [A, C]
     air.partition([[A]])
-    assert heard_by(air, A, 20_000) == []
-    assert heard_by(air, B, 30_000) == [C]
+    assert receivers_of(air, A, 20_000) == []
+    assert receivers_of(air, B, 30_000) == [C]
     air.heal()
-    assert heard_by(air, A, 40_000) == [B, C]
+    assert receivers_of(air, A, 40_000) == [B, C]
 
 
-# Faults of the whole air.
+# Faults of the entire medium.
 
 
-def test_delayed_frames_may_change_their_order(air):
+def test_delayed_frames_may_be_reordered(air):
     air.set_delay(1, 20)
     arrivals = []
     for n in range(100):
         air.submit(n * 1000, A, 9, token=n)
-    for at_us, frame, heard, done in told(air):
-        assert done == (not heard)
-        if heard:
+    for at_us, frame, deliveries, done in events_of(air):
+        assert done == (not deliveries)
+        if deliveries:
             assert 1000 <= at_us - frame.end_us <= 20_000
-            arrivals += [frame.token for mac, _ in heard if mac == B]
+            arrivals += [frame.token for mac, _ in deliveries if mac == B]
     assert len(arrivals) == 100 and arrivals != sorted(arrivals)
 
 
 def test_frames_may_arrive_twice(air):
     air.set_duplicate(1.0)
-    assert heard_by(air, A) == [B, B, C, C]
+    assert receivers_of(air, A) == [B, B, C, C]
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_noise_destroys_frames_and_makes_stations_wait(profile):
+def test_jamming_destroys_frames_and_defers_senders(profile):
     air = stations(profile)
     air.submit(0, A, 250)
-    told(air, 1000)
+    events_of(air, 1000)
     air.jam(1000, 50_000)
-    assert [heard for _, _, heard, _ in told(air, 5000)] == [[]] and air.lost["jammed"] == 2
+    assert [deliveries for _, _, deliveries, _ in events_of(air, 5000)] == [[]] and air.lost[
+        "jammed"
+    ] == 2
     air.submit(10_000, A, 50)
-    assert told(air)[0][1].begin_us >= 50_000
+    assert events_of(air)[0][1].begin_us >= 50_000
 
 
 def test_calm_ends_all_faults_except_cuts():
@@ -293,34 +295,36 @@ def test_calm_ends_all_faults_except_cuts():
     air.cut(C, A)
     air.submit(0, A, 50)
     air.calm(5000)
-    (held,) = (frame for _, frame, _, _ in told(air))
+    (held,) = (frame for _, frame, _, _ in events_of(air))
     assert 5000 <= held.begin_us < 6000
-    assert heard_by(air, A, 20_000) == [B, C]
-    assert heard_by(air, C, 30_000) == [B], "cuts are heal()'s"
+    assert receivers_of(air, A, 20_000) == [B, C]
+    assert receivers_of(air, C, 30_000) == [B], "only heal() undoes cuts"
 
 
-# Stations that come and go.
+# Stations that power off or change channel.
 
 
 def test_a_station_receives_a_frame_only_if_it_listens_until_the_end(air):
     air.set_delay(5, 5)
     air.submit(0, A, 50)
-    told(air, 500)
+    events_of(air, 500)
     air.station(B, on=False)
-    assert [mac for _, _, heard, _ in told(air, 5000) for mac, _ in heard] == []
+    assert [mac for _, _, deliveries, _ in events_of(air, 5000) for mac, _ in deliveries] == []
     air.station(C, channel=6)
-    assert told(air) == []
+    assert events_of(air) == []
 
 
 def test_waiting_frames_follow_their_station_to_another_channel(air):
-    """A frame on the air ends on the channel where it began, even if its station is switched
-    off."""
+    """A frame in flight ends on the channel where it began, even if its station powers off."""
     air.station(D, channel=6)
     air.submit(0, A, 250)
-    told(air, 100)
+    events_of(air, 100)
     air.submit(200, A, 50)
     air.station(A, channel=6, on=False)
-    assert [[mac for mac, _ in heard] for _, _, heard, _ in told(air)] == [[B, C], [D]]
+    assert [[mac for mac, _ in deliveries] for _, _, deliveries, _ in events_of(air)] == [
+        [B, C],
+        [D],
+    ]
 
 
 # In the simulator.

@@ -1,4 +1,4 @@
-"""The fuzz runs with apps and the gateway reach their timers, and notice a broken one."""
+"""Fuzz runs with apps and the gateway reach their timers, and detect a broken one."""
 
 import pytest
 
@@ -33,14 +33,14 @@ def test_a_correct_cluster_passes_and_every_timer_expires():
 
 
 @pytest.mark.slow
-def test_an_app_that_never_becomes_stable_is_noticed(monkeypatch):
+def test_app_that_never_becomes_stable_is_detected(monkeypatch):
     monkeypatch.setattr(runner, "_STABLE_MS", NEVER_MS)
     result = app_runs.run(FIRST_SEED)
     assert result["ok"] and "app_stable" not in result["expired"]
 
 
 @pytest.mark.slow
-def test_a_gateway_that_never_tries_again_is_noticed_and_the_run_replays(monkeypatch):
+def test_gateway_that_never_retries_is_detected_reproducibly(monkeypatch):
     monkeypatch.setattr(gateway, "_AGAIN_MS", NEVER_MS)
     first = app_runs.run(FIRST_SEED)
     assert "a change from the broker" in first["violation"]["facts"]

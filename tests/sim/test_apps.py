@@ -1,5 +1,4 @@
-"""Apps on simulated nodes: they arrive in chunks, as source, and all nodes run the same
-one."""
+"""App deployment on simulated nodes: source arrives in chunks, and all nodes run the same app."""
 
 import pytest
 
@@ -24,7 +23,7 @@ def running(world):
 
 
 def test_a_node_has_the_sources_of_its_app(tmp_path):
-    """Also a node that was off when the app came, and after a power cut."""
+    """This includes a node that was down during the deployment, and survives a power cut."""
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
     made = apps.load(tmp_path, is_source=True)
@@ -45,7 +44,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
 
 
 def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
-    """Else all nodes would wait for chunks that perhaps no node has."""
+    """Otherwise all nodes would wait for chunks that possibly no node has."""
     world = led(2)
     apps = world.nodes[world.leader()].driver.apps
     with pytest.raises(Busy):

@@ -1,5 +1,4 @@
-"""Simulated nodes change their channel on an admin request, or follow a router; nobody else can
-move them."""
+"""Simulated nodes change channel only on an admin request or to follow a router."""
 
 import os
 
@@ -16,14 +15,17 @@ from raftnow.tools.sim.world import CLUSTER, OUTSIDER, SECRET_HEX, World
 SECRET = bytes.fromhex(SECRET_HEX)
 
 
-class Caller:
-    """A collector with its ChannelFinder. Its router has put it on `channel`; or it `is_free` to
-    use the channel of the nodes. `secret`: of the cluster."""
+class FakeCollector:
+    """A collector with its ChannelFinder.
+
+    Its router fixes it to `channel`, unless it `is_free` to follow the nodes. `secret` is the
+    cluster secret that it uses.
+    """
 
     def __init__(self, world, channel, secret=SECRET, is_free=False):
         self.world = world
         self.channel = channel
-        world.add_listener(self.hear)
+        world.add_listener(self.on_frame)
         world.air.station(OUTSIDER, channel)
         discovery_key = SecretRing(secret).discovery_key(0)
         name = (cluster_hash(CLUSTER),)
@@ -36,11 +38,11 @@ class Caller:
         return self.world.now_us // 1000
 
     def move(self, channel):
-        """Change the channel, because the router has moved, or because the finder wants it."""
+        """Change channel, because the router has moved or the finder requests it."""
         self.channel = channel
         self.world.air.station(OUTSIDER, channel)
 
-    def hear(self, frame):
+    def on_frame(self, frame):
         if self.on and self.world.nodes[frame[4]].channel == self.channel:
             self.finder.on_frame(frame, len(frame), self.now_ms())
 
@@ -65,7 +67,7 @@ def led(seed, **settings):
 
 
 def all_on(world, channel, limit_ms):
-    """Wait until all nodes are on `channel`, with a leader; returns how many ms it took."""
+    """Wait until all nodes are on `channel` and have a leader; return the elapsed ms."""
     begin_ms = world.now_ms
     channels = lambda: {b.driver.channels.home for b in world.alive()}  # noqa: E731
     assert world.run_until_true(lambda: channels() == {channel}, limit_ms), channels()
@@ -79,18 +81,20 @@ def move(world, channel):
 
 
 def write(world):
-    asked = world.propose(1, set_command(0, world.events % 1000))
-    assert world.run_until_true(lambda: asked.code is not None, 4000) and asked.code == COMMITTED
+    proposal = world.propose(1, set_command(0, world.events % 1000))
+    assert (
+        world.run_until_true(lambda: proposal.code is not None, 4000) and proposal.code == COMMITTED
+    )
 
 
-def test_an_admin_request_moves_all_nodes_and_the_leader_stays():
+def test_admin_request_moves_all_nodes_without_an_election():
     for seed in range(5):
         world = led(seed)
         term = world.nodes[world.leader()].raft.term
         move(world, 6)
         assert all_on(world, 6, 1000) < 700
         world.run(1000)
-        assert world.nodes[world.leader()].raft.term == term, "nobody campaigned"
+        assert world.nodes[world.leader()].raft.term == term, "no node may campaign"
         write(world)
 
 
@@ -123,7 +127,7 @@ def test_nodes_on_different_channels_find_each_other():
     world = led(2)
     leader = world.leader()
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
-    # The entry comes to three nodes, the news that it is committed to two.
+    # Three nodes receive the entry, but only two learn that it is committed.
     move(world, 6)
     assert world.run_until_true(lambda: world.nodes[leader].driver.channels._next, 1000)
     world.partition([[leader, near], far])
@@ -141,7 +145,7 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
     times = []
     for seed in range(10):
         world = led(seed)
-        collector = Caller(world, 1)
+        collector = FakeCollector(world, 1)
         world.run(5000)
         collector.move(2 + seed)
         times.append(all_on(world, 2 + seed, 30000))
@@ -151,10 +155,9 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
 
 
 def test_frames_on_other_channels_do_not_count_as_lost():
-    """A node often looks for a collector that is gone. `status` and `raftnow radio` must not
-    report these frames as lost."""
+    """Nodes often scan for a missing collector, which must not show up as frame loss."""
     world = led(1)
-    collector = Caller(world, 1)
+    collector = FakeCollector(world, 1)
     world.run(4000)
     collector.on = False
     world.run(4000)
@@ -169,18 +172,17 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     world.add_listener(hear)
     world.run(10_000)
     heard = decode(table.encode())
-    # A last ack may be on its way when a node leaves.
+    # A last ack may be in flight when a node leaves the channel.
     assert len(heard) == 5 and max(missed for _, _, missed in heard.values()) <= 1, heard
 
 
 def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
-    """The collector may hear a neighbour's cluster with the same name, or frames of the next
-    channel."""
+    """It may also receive a neighbouring cluster with the same name, or an adjacent channel."""
     world = led(4)
     beside = []
     world.add_listener(beside.append)
     world.run(200)
-    collector = Caller(world, 1, is_free=True)
+    collector = FakeCollector(world, 1, is_free=True)
     for channel in (1, 2, 9):
         if channel != 1:
             move(world, channel)
@@ -192,45 +194,45 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
 
 @pytest.mark.slow
 def test_only_a_holder_of_the_secret_can_move_a_cluster():
-    """An attacker plays back all frames, and sends some with another secret."""
+    """An attacker replays all frames, and sends some with a different secret."""
     world = led(3)
     heard = []
     world.add_listener(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and heard.append(frame))
-    collector = Caller(world, 9)
+    collector = FakeCollector(world, 9)
     all_on(world, 9, 60000)
     collector.on = False
     world.run(12000)
     move(world, 3)
     all_on(world, 3, 1000)
-    stranger = Caller(world, 9, secret=bytes(32))
+    attacker = FakeCollector(world, 9, secret=bytes(32))
     for channel in (9, 3, 4):
-        stranger.move(channel)
+        attacker.move(channel)
         for _ in range(1000):
-            stranger.send(heard[world.events % len(heard)])
+            attacker.send(heard[world.events % len(heard)])
             world.run(20)
     assert {node.driver.channels.home for node in world.alive()} == {3}
     assert len(heard) > 20 and world.leader()
 
 
-def test_a_node_that_looks_for_its_cluster_gets_an_answer_at_once():
-    """A node that looks for its cluster listens for 40 ms on each channel."""
+def test_discover_is_answered_immediately():
+    """A node that scans for its cluster listens for only 40 ms on each channel."""
     world = led(1)
-    seeks, answers = [], []
-    world.add_listener(lambda frame: frame[1] == DISCOVER and seeks.append(frame))
+    discovers, answers = [], []
+    world.add_listener(lambda frame: frame[1] == DISCOVER and discovers.append(frame))
     world.add_listener(lambda frame: frame[1] == ANNOUNCE and answers.append(world.now_ms))
-    assert world.run_until_true(lambda: seeks, 20_000)
+    assert world.run_until_true(lambda: discovers, 20_000)
     took_ms = []
     for number in range(50):
-        world.run(100 + number)  # at another moment between two heartbeats each time
+        world.run(100 + number)  # vary the phase relative to the heartbeats
         asked_ms = world.now_ms
-        world.send_from_outside(seeks[0])
+        world.send_from_outside(discovers[0])
         answers.clear()
         assert world.run_until_true(lambda: answers, 100)
         took_ms.append(answers[0] - asked_ms)
     assert max(took_ms) < 2, took_ms
 
 
-def test_a_visit_is_longer_once_for_an_answer_that_takes_long():
+def test_channel_dwell_time_is_extended_only_once():
     world = led(1)
     for node_id in (2, 3, 4, 5):
         world.crash(node_id)
@@ -244,14 +246,14 @@ def test_a_visit_is_longer_once_for_an_answer_that_takes_long():
     assert 90 <= world.now_ms - since_ms <= 160
 
 
-def test_a_question_that_is_played_back_gets_few_answers():
+def test_collector_rate_limits_answers_to_a_replayed_discover():
     world = led(1)
-    said, seeks = [], []
-    world.add_listener(lambda frame: seeks.append(frame) if frame[1] == DISCOVER else None)
-    assert world.run_until_true(lambda: seeks, 20_000)
-    caller = Caller(world, 1)
-    caller.send = said.append
+    sent, discovers = [], []
+    world.add_listener(lambda frame: discovers.append(frame) if frame[1] == DISCOVER else None)
+    assert world.run_until_true(lambda: discovers, 20_000)
+    collector = FakeCollector(world, 1)
+    collector.send = sent.append
     for _ in range(250):
-        caller.hear(seeks[0])
+        collector.on_frame(discovers[0])
         world.run(4)
-    assert 1 <= len(said) <= 1 + 1000 // 40 + 1, "in a second, with a call"
+    assert 1 <= len(sent) <= 1 + 1000 // 40 + 1, "answers per second, plus one announcement"

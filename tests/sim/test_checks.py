@@ -1,7 +1,8 @@
-"""For each property that the simulator checks, a broken core that it catches.
+"""Each property that the simulator checks catches a deliberately broken core.
 
-Each test breaks the core with a few lines, as real systems had it (docs/protocol.md lists the
-rules), and names the property that must catch it."""
+Each test injects a bug of a kind seen in real systems (docs/protocol.md lists the rules), and names
+the property that must catch it.
+"""
 
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -53,7 +54,7 @@ def swarm(nodes, seeds=range(1, 60), settings=None):
 
 
 def caught_in_a_swarm(name, play, nodes):
-    """Some run must break this property; in other runs, another one may break first."""
+    """Require some run to violate property `name`; other runs may violate another one first."""
     seen = set()
     for seed in range(1, 100):
         try:
@@ -62,7 +63,7 @@ def caught_in_a_swarm(name, play, nodes):
             seen.add(violation.property)
             if violation.property == name:
                 return
-        except AssertionError as failed:  # the core's own, when it is beyond what can be
+        except AssertionError as failed:  # the core's own assertion of an impossible state
             seen.add(str(failed) or "no node fails")
     raise AssertionError("only %s" % seen)
 
@@ -89,11 +90,11 @@ def test_caught_voting_twice(monkeypatch):
     caught("one vote per term", swarm, 5)
 
 
-def test_caught_a_minority_that_elects(monkeypatch):
+def test_caught_election_by_a_minority(monkeypatch):
     two = property(lambda configuration: 2, lambda configuration, value: None)
     monkeypatch.setattr(Configuration, "majority", two, raising=False)
     for module in (replication, acks):
-        monkeypatch.setattr(module, "advance_commit", lambda raft: None)  # no other sign of it
+        monkeypatch.setattr(module, "advance_commit", lambda raft: None)  # hide other symptoms
     world = World(1, 5)
     world.partition([[1, 2], [3, 4, 5]])
     caught("election safety", world.run, 2000)
@@ -114,7 +115,7 @@ def test_caught_a_vote_for_a_shorter_log(monkeypatch):
     caught("leader completeness", swarm, 3)
 
 
-def test_caught_replacing_in_place_and_keeping_the_tail(monkeypatch):
+def test_caught_overwriting_without_truncating(monkeypatch):
     def truncate(log, index):
         log._entries[index - 1 : index] = [(0, 0, b"")]
 
@@ -134,12 +135,12 @@ def test_caught_committing_entries_that_do_not_match(monkeypatch):
     caught("state machine safety", swarm, 5)
 
 
-def test_caught_accepting_frames_that_were_held_back(monkeypatch):
+def test_caught_accepting_delayed_frames(monkeypatch):
     monkeypatch.setattr(Peers, "_late", lambda peers, message: 5000)
     caught("presence", swarm, 3)
 
 
-def test_caught_a_commit_index_that_falls(monkeypatch):
+def test_caught_a_decreasing_commit_index(monkeypatch):
     def on_append(raft, message):
         replication.on_append(raft, message)
         if message.term == raft.term:
@@ -155,7 +156,7 @@ def test_caught_a_term_forgotten_at_restart(monkeypatch):
     caught("monotonicity", swarm, 3)
 
 
-def test_caught_a_leader_that_fills_the_channel(monkeypatch):
+def test_caught_a_leader_that_floods_the_channel(monkeypatch):
     def lead(raft, lead=replication.tick_leader):
         lead(raft)
         raft.heartbeat_at_ms = min(raft.heartbeat_at_ms, raft.now_ms + 10)
@@ -165,8 +166,7 @@ def test_caught_a_leader_that_fills_the_channel(monkeypatch):
 
 
 def read_at_a_deposed_leader():
-    """A leader is cut off. Another one leads and has answered a client, and the old one does not
-    know it yet."""
+    """Read from an isolated leader after its successor has committed a write."""
     settings = {"election_max_ms": 2000}
     world = World(5, 5, settings=settings)
     assert world.run_until_true(lambda: world.leader() and world.checks.committed, 10_000)
@@ -191,11 +191,11 @@ small_logs = partial(swarm, settings={"snapshot_entries": 4, "keep_entries": 0})
 
 
 def isolated_leader(seed, drift_ppm):
-    """A leader is cut off and is read by its lease, while the others elect a new one and write."""
+    """Make lease reads on an isolated leader while the others elect a new one and write."""
     world = led(seed, 3, drift_ppm=drift_ppm)
     leader = world.leader()
     others = [node_id for node_id in world.nodes if node_id != leader]
-    for value in range(4):  # these ask for acks: the lease is new
+    for value in range(4):  # their acks renew the lease
         write(world, leader, 1, value)
     world.partition([[leader], others])
     for _ in range(80):
@@ -207,22 +207,21 @@ def isolated_leader(seed, drift_ppm):
 
 @pytest.mark.parametrize("seed", range(1, 21))
 @pytest.mark.slow
-def test_a_lease_ends_in_time_on_clocks_within_the_bound(seed):
-    """Two clocks differ by at most 2 %, as `drift_percent` says."""
+def test_lease_expires_in_time_with_bounded_clock_drift(seed):
+    """Two clocks differ in rate by at most 2 %, the `drift_percent` setting."""
     assert isolated_leader(seed, 10_000).checks.counts["reads"] > 0
 
 
-def test_caught_clocks_beyond_the_bound():
-    """If a leader's clock is far too slow, it uses its lease after the others' promises have
-    ended."""
+def test_caught_clock_drift_beyond_the_bound():
+    """A leader whose clock is far too slow uses its lease after the lease grants have expired."""
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
             isolated_leader(seed, 600_000)
     assert violation.value.property == "linearizable reads"
 
 
-def test_caught_only_by_checking_the_answers_to_clients(monkeypatch):
-    """The answers to clients show the same error, without a look into the nodes."""
+def test_caught_by_the_linearizability_check_alone(monkeypatch):
+    """The client history reveals the same bug, without inspecting the nodes."""
     monkeypatch.setattr(Checks, "read_ends", lambda *_: None)
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
@@ -288,7 +287,7 @@ def test_caught_counting_a_majority_wrongly(monkeypatch):
     caught("durable majority", swarm, 3)
 
 
-def test_caught_applying_something_else(monkeypatch):
+def test_caught_applying_a_different_entry(monkeypatch):
     entry = Log.entry
     apply_committed = Raft.apply
 
@@ -303,7 +302,7 @@ def test_caught_applying_something_else(monkeypatch):
 
 
 def answer_what_is_sent(monkeypatch, code, named=True):
-    """A bug: leaders answer `code` to their own apps as soon as the entry is in their log."""
+    """Inject a bug: a leader reports `code` to its own app as soon as it appends the entry."""
     send = Proposals._send
 
     def hasty(proposals, due):
@@ -316,12 +315,12 @@ def answer_what_is_sent(monkeypatch, code, named=True):
     monkeypatch.setattr(Proposals, "_send", hasty)
 
 
-def test_caught_a_wrong_committed(monkeypatch):
+def test_caught_a_premature_committed_result(monkeypatch):
     answer_what_is_sent(monkeypatch, COMMITTED)
     caught("durability", swarm, 3)
 
 
-def test_caught_a_repeat_applied_twice(monkeypatch):
+def test_caught_a_retry_applied_twice(monkeypatch):
     """CockroachDB #10602."""
     monkeypatch.setattr(sessions._Session, "result", lambda session, sequence: (0, 0))
     caught("exactly once", swarm, 3)
@@ -343,10 +342,10 @@ def test_caught_a_wrong_rejection(monkeypatch, named):
 
 def test_caught_an_assertion(monkeypatch):
     def on_append(raft, message):
-        assert raft.role == LEADER, "only leaders hear"
+        assert raft.role == LEADER, "injected failure"
 
     handle(monkeypatch, APPEND, on_append)
-    assert "only leaders hear" in caught("no node fails", swarm, 3).facts
+    assert "injected failure" in caught("no node fails", swarm, 3).facts
 
 
 def never(raft):
@@ -358,9 +357,9 @@ def test_caught_a_cluster_that_makes_no_progress(monkeypatch):
     caught("liveness", swarm, 3)
 
 
-def test_a_violation_says_how_to_see_it_again(monkeypatch, capsys):
+def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     monkeypatch.setattr(election, "reset_timer", never)
-    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # which is broken, too
+    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # threads see the injected bug
     fuzzed = fuzz(1, 0, 2, first_seed=7)
     assert not fuzzed["ok"] and fuzzed["violation"]["seed"] == 7
     assert fuzzed["violation"]["property"] == "liveness"
@@ -373,9 +372,8 @@ def test_a_violation_says_how_to_see_it_again(monkeypatch, capsys):
 
 @pytest.mark.parametrize("seed", (1, 2, 3))
 @pytest.mark.slow
-def test_a_leader_that_stood_still_for_500_ms_returns_no_old_data(seed):
-    """It may be a garbage collection or a flash erase. The checks would notice two leaders and old
-    data."""
+def test_leader_stalled_for_500_ms_serves_no_stale_read(seed):
+    """As in a garbage collection or flash erase. The checker would catch any stale read."""
     world = World(seed, 5)
     changes = 0
     for number in range(10):
@@ -384,7 +382,7 @@ def test_a_leader_that_stood_still_for_500_ms_returns_no_old_data(seed):
         stalled = world.leader() or 1
         world.stall(stalled, 500)
         readings = []
-        for step in range(12):  # in it, at its end, and behind it
+        for step in range(12):  # during the stall, at its end, and after it
             world.propose(stalled % 5 + 1, set_command(0, 12 * number + step))
             readings.append(world.read(stalled, LEASE))
             world.run(60)
@@ -394,7 +392,7 @@ def test_a_leader_that_stood_still_for_500_ms_returns_no_old_data(seed):
     assert changes >= 5, "500 ms are longer than any election timeout"
 
 
-def test_caught_an_app_that_only_a_leader_without_a_majority_wanted(monkeypatch):
+def test_caught_running_an_uncommitted_app(monkeypatch):
     append = RaftState.append
 
     def hasty(state, entry):

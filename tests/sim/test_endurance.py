@@ -1,4 +1,4 @@
-"""The endurance phase notices bugs that only a calm cluster shows."""
+"""The endurance phase detects bugs that show only in a mostly healthy cluster."""
 
 import pytest
 
@@ -13,7 +13,7 @@ from raftnow.tools.sim.world import World
 
 
 def endure(seeds: range, seconds: float = SHORT_S) -> set[str]:
-    """Play the phase in a new cluster for each seed; return the timers that have expired."""
+    """Run the phase in a new cluster for each seed, and return the timers that expired."""
     expired = set()
     for seed in seeds:
         world = World(seed, 3)
@@ -29,7 +29,7 @@ def test_a_correct_cluster_passes_and_epochs_end():
     assert "epoch" in endure(range(4))
 
 
-def test_a_node_that_is_shut_out_after_a_clock_jump_is_noticed(monkeypatch):
+def test_node_locked_out_after_a_clock_jump_is_detected(monkeypatch):
     monkeypatch.setattr(Peers, "_forget", lambda *_: None)
     verify = Peers._verify
 
@@ -42,13 +42,13 @@ def test_a_node_that_is_shut_out_after_a_clock_jump_is_noticed(monkeypatch):
         endure(range(20))
 
 
-def test_hellos_without_a_rate_limit_are_noticed(monkeypatch):
+def test_missing_hello_rate_limit_is_detected(monkeypatch):
     monkeypatch.setattr(peers, "_BURST", 1000)
-    with pytest.raises(Violation, match="recordings have caused"):
+    with pytest.raises(Violation, match="replayed frames triggered"):
         endure(range(20))
 
 
-def test_a_session_that_is_lost_with_the_epoch_is_noticed(monkeypatch):
+def test_session_lost_at_the_end_of_an_epoch_is_detected(monkeypatch):
     def client(self):
         return client_name(self.raft.id, self.raft.identity >> 8, self.raft.epoch)
 
@@ -57,7 +57,7 @@ def test_a_session_that_is_lost_with_the_epoch_is_noticed(monkeypatch):
         endure(range(20))
 
 
-def test_an_unheard_follower_without_witnesses_is_noticed(monkeypatch):
+def test_one_way_follower_without_witnesses_is_detected(monkeypatch):
     monkeypatch.setattr(Peers, "_repeat_questions", lambda *_: None)
     with pytest.raises(Violation, match="every node follows the leader"):
         endure(range(40))
@@ -74,7 +74,7 @@ def test_a_long_phase_outlasts_every_timer():
 
 
 @pytest.mark.slow
-def test_a_follower_that_the_leader_cannot_hear_keeps_following():
+def test_follower_that_cannot_reach_the_leader_keeps_following():
     world = World(1, 3)
     settle(world)
     leader = world.leader()

@@ -1,4 +1,4 @@
-"""rigs.explore: a state contains everything about a core, and known bugs are found."""
+"""rigs.explore: a packed state captures the entire core, and known bugs are found."""
 
 import json
 from itertools import combinations_with_replacement, product
@@ -21,7 +21,7 @@ def run(budget, **options):
 
 
 def states_of(budget, steps):
-    """(StateSpace, state) for the states of some hundred random steps."""
+    """Yield (StateSpace, state) along a random walk of `steps` steps."""
     explored = StateSpace(budget)
     state = load(explored.initial())
     dice = Random(1)
@@ -33,9 +33,8 @@ def states_of(budget, steps):
         yield explored, state
 
 
-def test_a_state_contains_everything_about_a_core():
-    """A step depends only on the packed state: a core that was in other states before does the
-    same."""
+def test_packed_state_captures_the_entire_core():
+    """A step depends only on the packed state, not on the states that the core was in before."""
     budget = dict.fromkeys(model.KINDS, 200)
     roles = set()
     for explored, state in states_of(budget, 400):
@@ -57,8 +56,7 @@ def test_a_small_exploration_is_complete():
 
 @pytest.mark.slow
 def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
-    """A vote is not saved. That shows only after a vote, a power cut, and a request of a second
-    candidate in the same term."""
+    """The bug shows only after a vote, a power cut, and a second candidate in the same term."""
     unpack = model.unpack
 
     def forget(raft, packed, durable):
@@ -104,8 +102,7 @@ def test_caught_deleting_without_a_conflict(monkeypatch):
 
 
 def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
-    """The rejection names an entry that the leader has already acknowledged, so the leader ignores
-    it as an old one."""
+    """The injected bug makes the leader ignore a valid rejection as stale."""
 
     def rejects_still(raft, follower, message):
         return message.acked_seq > raft.first_seq and message.index > follower.match_index
@@ -115,7 +112,7 @@ def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
 
 
 def logs():
-    """Every log with the terms 1 to 3, and up to five entries after the first one."""
+    """Yield every log with terms 1 to 3 and up to five entries after the first."""
     first = (1, CONFIGURATION, StateSpace({}).cores[1].configuration.encode())
     for count in range(6):
         for terms in combinations_with_replacement((1, 2, 3), count):
@@ -123,7 +120,7 @@ def logs():
 
 
 def match(one, other):
-    """True if two logs have the log matching property (§5.3)."""
+    """Return True if two logs satisfy the log matching property (§5.3)."""
     equal = [a[0] == b[0] for a, b in zip(one, other, strict=False)]
     return equal == sorted(equal, reverse=True)
 
@@ -131,7 +128,7 @@ def match(one, other):
 @pytest.mark.parametrize("free", [12, FREE_IN_APPEND], ids=["small frames", "frames"])
 @pytest.mark.slow
 def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
-    """With small frames, a retransmission takes several; only the last one asks for an answer."""
+    """With small frames a retransmission takes several, and only the last requests an ack."""
     monkeypatch.setattr(replication, "FREE_IN_APPEND", free)
     explored = StateSpace({})
     leader, follower = explored.cores[1], explored.cores[2]
@@ -148,7 +145,7 @@ def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
             explored.check_progress((tuple(nodes),))
 
 
-def test_what_the_command_line_prints():
+def test_explore_command_prints_a_json_report():
     done = CliRunner().invoke(rigs.group, ["explore", "--states", "2000"])
     printed = json.loads(done.stdout.splitlines()[-1])
     assert done.exit_code == 0 and printed["ok"] and printed["states"] >= 2000

@@ -1,4 +1,4 @@
-"""The answers to all clients of the simulator are checked together."""
+"""The linearizability check of the simulator's client history."""
 
 from raftnow.raft.kvstore import add_command, cas_command, delete_command, set_command
 from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE
@@ -14,12 +14,12 @@ def led(**options):
     return world
 
 
-def done(world, asked):
-    assert world.run_until_true(lambda: asked.code is not None, 5000)
-    return asked
+def done(world, request):
+    assert world.run_until_true(lambda: request.code is not None, 5000)
+    return request
 
 
-def test_the_history_has_all_requests_and_answers():
+def test_history_records_all_operations_and_results():
     world = led()
     for node_id, command in (
         (1, set_command(1, 34)),
@@ -41,8 +41,8 @@ def test_the_history_has_all_requests_and_answers():
     others = [node_id for node_id in world.nodes if node_id != leader]
     world.partition([[node_id] for node_id in world.nodes])
     world.propose(others[0], set_command(0, 7))
-    told = str(history_of(world)).splitlines()
-    assert [" ".join(line.split()[2:]) for line in told] == [
+    history = str(history_of(world)).splitlines()
+    assert [" ".join(line.split()[2:]) for line in history] == [
         "b1 set 1 34 committed",
         "b2 add 0 -5 committed",
         "b3 cas 1 35 36 mismatch",
@@ -64,15 +64,15 @@ def test_runs_with_faults_have_reads_of_every_level():
         world, _ = campaign.prepare(seed, 3, 5)
         world.run_until(8000)
         campaign.settle(world)
-        told = history_of(world)
-        count += len(told.operations)
-        levels.update(operation.level for operation in told.operations)
+        history = history_of(world)
+        count += len(history.operations)
+        levels.update(operation.level for operation in history.operations)
     assert count > 100
     assert levels == {STALE, LINEARIZABLE, LEASE}
 
 
-def test_a_wrong_answer_is_found_at_the_end_of_a_run(monkeypatch):
-    """One answer of a run is changed."""
+def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
+    """One read result of a run is falsified."""
 
     def lie(world):
         settle(world)

@@ -1,4 +1,4 @@
-"""The catalogue of mutants fits the present core, and mutants that nobody notices are reported."""
+"""Every mutant in the catalogue applies to the current core, and survivors are reported."""
 
 import re
 
@@ -31,7 +31,7 @@ ENDLESS = """raft/state.py
 
 @pytest.fixture
 def given(monkeypatch, tmp_path):
-    """A function that replaces the catalogue by a text."""
+    """Return a function that replaces the catalogue with the given text."""
 
     def give(text):
         (tmp_path / "catalogue.txt").write_text(text)
@@ -40,8 +40,8 @@ def given(monkeypatch, tmp_path):
     return give
 
 
-def told(only=""):
-    """(result, lines for the reader) of a run."""
+def run_mutants(only=""):
+    """Run the mutants, and return (result, progress lines)."""
     lines = []
     return campaign.mutants(only=only, on_progress=lines.append), lines
 
@@ -54,7 +54,7 @@ def test_each_patch_fits_the_present_core(mutant):
 
 @pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)
 def test_each_killer_exists(mutant):
-    """A killer with a wrong name fails for every core, and would seem to notice the bug."""
+    """A misspelled killer fails on any core, and so would appear to kill the mutant."""
     for killer in mutant.killers:
         kind, colon, name = killer.partition(":")
         if kind == "portable":
@@ -66,28 +66,28 @@ def test_each_killer_exists(mutant):
 
 
 def test_a_mutant_of_the_catalogue_is_killed_by_its_scenario():
-    result, lines = told("an old term is committed by counting")
+    result, lines = run_mutants("an old term is committed by counting")
     assert result["ok"] and result["mutants"] == result["killed"] == 1
     assert lines[0].startswith("killed  an old term") and "leader completeness" in lines[0]
 
 
-def test_each_killer_must_notice(given):
+def test_mutant_survives_unless_every_killer_detects_it(given):
     killers = "figure_8_not_committed first_start"
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
-    result, lines = told("counted")
+    result, lines = run_mutants("counted")
     assert not result["ok"] and result["survivors"] == ["counted"]
     assert "first_start: DID NOT NOTICE" in lines[0] and result["mutants"] == 1
 
 
 @pytest.mark.slow
-def test_a_mutant_that_hangs_is_noticed(given, monkeypatch):
+def test_mutant_that_hangs_is_killed(given, monkeypatch):
     monkeypatch.setattr(campaign, "LIMIT_S", 5)
     given(HEAD % ("endless", "stale_tail") + ENDLESS)
-    result, lines = told()
+    result, lines = run_mutants()
     assert result["ok"] and "hangs" in lines[0]
 
 
-def test_a_killer_that_complains_of_the_real_core_proves_nothing(given, monkeypatch):
+def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monkeypatch):
     given(HEAD % ("counted", "stale_tail") + COUNTED)
 
     def tried(work):
@@ -96,7 +96,7 @@ def test_a_killer_that_complains_of_the_real_core_proves_nothing(given, monkeypa
         return trial
 
     monkeypatch.setattr(campaign, "_tried", tried)
-    result, lines = told()
+    result, lines = run_mutants()
     assert not result["ok"] and result["killed"] == 1
     assert lines[0] == "the real core: stale_tail: prints something else"
 
@@ -113,7 +113,7 @@ SHAPE = "txt:1: a mutant needs a name, source, killers, a file"
         (SOUND + "\n" + SOUND, "txt:8: there are two mutants 'a'"),
     ],
 )
-def test_a_catalogue_that_is_wrong_names_its_line(given, text, what):
+def test_malformed_catalogue_error_names_the_line(given, text, what):
     given(text)
     with pytest.raises(CatalogueError, match=re.escape(what)):
         catalogue()

@@ -1,4 +1,4 @@
-"""`make powercuts`: a short run, and that it notices a wrong storage."""
+"""`make powercuts` passes a short run, and detects faulty storage implementations."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from raftnow.firmware.storage.ring_storage import RingStorage
 from rigs import powercuts
 
 
-def test_a_short_run():
+def test_short_run_passes():
     result = powercuts.run(6)
     ring = result["ring"]
     assert result["ok"] and ring["cuts"] > 2 * ring["operations"] > 100, result
@@ -44,7 +44,7 @@ class ErasesAtOnce(RingStorage):
 @pytest.mark.parametrize(
     "storage,says", [(MarksFirst, "damaged"), (LeavesNothing, "not "), (ErasesAtOnce, "not ")]
 )
-def test_a_storage_that_is_wrong_is_noticed(storage, says):
+def test_faulty_storage_is_detected(storage, says):
     class MutatedRing(powercuts.JournalOnFlash):
         def open(self):
             return storage(self.chip)

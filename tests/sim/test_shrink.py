@@ -1,4 +1,4 @@
-"""`make shrink`: a failing run becomes a short scenario, which breaks the same property."""
+"""`make shrink` reduces a failing run to a short scenario that violates the same property."""
 
 import itertools
 from types import SimpleNamespace
@@ -17,23 +17,23 @@ from rigs.shrink import NotShrunk, nodes_line, shrink
 from tests.marks import slow_except
 
 NODES, SECONDS = 3, 5
-LIMIT_S = 60  # with the fixture below: attempts
+LIMIT_S = 60  # counts attempts, because of the fixture below
 
 
 @pytest.fixture(autouse=True)
 def each_attempt_takes_a_second(monkeypatch):
-    """So the result does not depend on the speed of the host."""
+    """Fake the clock, so that the result does not depend on the speed of the host."""
     monkeypatch.setattr("rigs.shrink.time", SimpleNamespace(monotonic=itertools.count().__next__))
 
 
 @pytest.fixture
 def votes_for_any_log(monkeypatch):
-    """A bug: nodes vote for any log (§5.4.1)."""
+    """Inject a bug: nodes vote for any log (§5.4.1)."""
     monkeypatch.setattr(Log, "is_up_to_date", lambda log, index, term: True)
 
 
 def first_broken():
-    """(seed, property) of the first short run that shows the bug."""
+    """Return (seed, property) of the first short run that shows the bug."""
     for seed in range(5, 60):
         result = campaign.run(seed, NODES, SECONDS)
         if not result["ok"] and result["operations"] < 60:
@@ -53,13 +53,13 @@ def played(text, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_failing_seed_becomes_a_short_scenario_that_breaks_the_same(
+def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     votes_for_any_log, monkeypatch, tmp_path
 ):
-    told = []
+    progress = []
     seed, broken = first_broken()
-    text = shrink(seed, NODES, SECONDS, LIMIT_S, told.append)
-    before, after = [int(line.split()[0]) for line in (told[0], told[-1])]
+    text = shrink(seed, NODES, SECONDS, LIMIT_S, progress.append)
+    before, after = [int(line.split()[0]) for line in (progress[0], progress[-1])]
     assert after < before / 2
     with pytest.raises(ScenarioError, match="broken: " + broken):
         played(text, tmp_path)
@@ -68,7 +68,7 @@ def test_a_failing_seed_becomes_a_short_scenario_that_breaks_the_same(
 
 
 @pytest.mark.slow
-def test_a_node_that_fails_is_shrunk_too(monkeypatch):
+def test_run_with_a_node_exception_is_shrunk_too(monkeypatch):
     def fails(raft, target):
         raise ZeroDivisionError("planted")
 
@@ -89,7 +89,7 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     assert broken.exit_code == 1 and "broken: " in broken.stderr
 
 
-def test_a_run_that_breaks_nothing_is_not_shrunk():
+def test_passing_run_is_not_shrunk():
     with pytest.raises(NotShrunk, match="seed 1 violates no invariant"):
         shrink(1, NODES, 2)
     rejected = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
@@ -104,8 +104,7 @@ def test_a_file_that_cannot_be_read_gives_an_error(words):
 
 @pytest.mark.parametrize("seed", slow_except([1], range(1, 13)))
 def test_a_transcript_can_be_played_as_a_scenario(seed):
-    """Each action of a run is written as a line of a scenario. Played again, it gives the same
-    line."""
+    """Every action round-trips: running its scenario line transcribes to the same line."""
     actions = []
     world, faults = campaign.prepare(seed, seconds=3, transcript=actions)
     world.run_until(3000)

@@ -1,4 +1,4 @@
-"""The simulator: a seed always gives the same run, and the cluster keeps its properties."""
+"""The simulator is deterministic, and the cluster maintains its invariants."""
 
 import json
 import os
@@ -27,16 +27,16 @@ from rigs.bench.cluster import BenchCluster
 
 
 def led(seed=1, nodes=5, **options):
-    """A world with a leader and equal logs."""
+    """Return a world with a leader and equal logs."""
     world = World(seed, nodes, **options)
     assert world.run_until_true(lambda: world.leader() and world.checks.all_equal(), 5000)
     return world
 
 
 def write(world, node_id, index, value):
-    asked = world.propose(node_id, set_command(index, value))
-    assert world.run_until_true(lambda: asked.code is not None, 5000)
-    return asked.code
+    proposal = world.propose(node_id, set_command(index, value))
+    assert world.run_until_true(lambda: proposal.code is not None, 5000)
+    return proposal.code
 
 
 # Determinism.
@@ -61,7 +61,7 @@ def test_a_seed_gives_the_same_run_in_any_process():
     assert len(hashes) == 1
 
 
-# What must hold, over a slice of seeds; `make fuzz` runs more, with more nodes.
+# Invariants, over a few seeds. `make fuzz` runs more seeds and larger clusters.
 
 
 @pytest.mark.parametrize("nodes,runs", [(1, 10), (2, 10), (3, 10)])
@@ -74,20 +74,20 @@ def test_no_violation(nodes, runs):
 
 
 def printed(code, *words):
-    """Run a command, which must end with `code`; returns its last line, as JSON."""
+    """Run a command, require exit status `code`, and return its last line parsed as JSON."""
     result = CliRunner().invoke(rigs.group, words)
     assert result.exit_code == code, result.output
     return json.loads(result.stdout.splitlines()[-1])
 
 
-def test_what_the_command_line_prints_of_a_run():
+def test_sim_command_prints_a_json_report():
     keys = "ok seed nodes virtual_seconds seconds events"
-    told = printed(0, "sim", "--seed", "3", "--seconds", "5")
-    assert set((keys + " elections crashes committed hash").split()) <= set(told)
-    assert told["hash"] == run(3, 0, 5)["hash"] and told["nodes"] == 3
+    report = printed(0, "sim", "--seed", "3", "--seconds", "5")
+    assert set((keys + " elections crashes committed hash").split()) <= set(report)
+    assert report["hash"] == run(3, 0, 5)["hash"] and report["nodes"] == 3
 
 
-def test_what_the_command_line_prints_of_many_runs():
+def test_fuzz_command_prints_totals_over_all_runs():
     fuzzed = printed(0, "fuzz", "--runs", "3", "--seconds", "2", "--seed", "1")
     runs = [run(seed, 0, 2) for seed in (1, 2, 3)]
     assert sorted(r["nodes"] for r in runs) == [3, 5, 7]
@@ -105,19 +105,19 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
 
 @pytest.mark.slow
 def test_the_end_of_a_run_waits_until_all_logs_are_equal():
-    """Here, an entry had not reached all nodes when the logs were compared."""
+    """Regression: with this seed, the logs were compared before an entry reached all nodes."""
     assert run(930000512, 7, 30)["ok"]
 
 
 @pytest.mark.slow
 def test_a_leader_may_send_a_heartbeat_for_each_read():
-    """Here, clients read 44 times in a second, each time at another moment."""
+    """With this seed, clients read 44 times in one second, each at a different time."""
     assert run(940000559, 7, 30)["ok"]
 
 
 @pytest.mark.slow
 def test_a_node_may_answer_each_frame_of_its_leader():
-    """Here, one node waits for its snapshot while the leader repairs the logs of five others."""
+    """With this seed, one node awaits its snapshot while the leader catches up five others."""
     assert run(980002394, 7, 30)["ok"]
 
 
@@ -125,9 +125,11 @@ def test_a_node_may_answer_each_frame_of_its_leader():
 
 
 @pytest.mark.parametrize("seed", range(1, 21))
-def test_after_a_power_cycle_a_leader_within_two_election_timeouts(seed):
-    """Counted from the start of the node that completes a majority. Nodes first wait for the time
-    of their longest promise (restart vote delay rule)."""
+def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
+    """Time is counted from the boot of the node that completes a majority.
+
+    Nodes first wait out their longest lease grant (restart vote delay rule).
+    """
     world = led(seed)
     for node_id in world.nodes:
         world.crash(node_id)
@@ -152,44 +154,47 @@ def test_a_full_receive_buffer_drops_the_newest():
     assert node.receive() == 250 and node.frame[0] == 0
 
 
-def test_an_attacker_who_plays_back_frames_does_no_harm():
+def test_replay_attack_does_no_harm():
     """`make sim ONLY=replays SECONDS=3600` does this for an hour."""
     world, faults = campaign.prepare(1, 5, 20, only="replays")
     world.run(20_000)
     assert faults.kinds == ["replays"] and len(world.checks.leaders) == 1
     assert all(
-        asked.code is not None and asked.code != INDETERMINATE for asked in world.proposals[:-5]
+        proposal.code is not None and proposal.code != INDETERMINATE
+        for proposal in world.proposals[:-5]
     )
     assert sum(node.driver.drops["replay"] for node in world.nodes.values()) > 20
-    with pytest.raises(ValueError, match="only these faults: loss,"):
+    with pytest.raises(ValueError, match="choose from: loss,"):
         campaign.prepare(1, only="rain")
 
 
 @pytest.mark.parametrize("kind", [VOTE_REQUEST, DISCOVER])
-def test_questions_that_are_played_back_get_no_answers(kind):
-    """An attacker plays back 250 frames a second, from a leadership transfer, or from a node that
-    looked for its cluster. Once, that stopped a third or more of all writes."""
-    cluster, heard = BenchCluster(5, seed=3), []
+def test_replayed_requests_do_not_starve_writes(kind):
+    """An attacker replays 250 frames per second from a leadership transfer or a channel scan.
+
+    Regression: this used to block a third or more of all writes.
+    """
+    cluster, recorded = BenchCluster(5, seed=3), []
     world = cluster.world
-    world.add_listener(lambda frame: heard.append(frame) if frame[1] == kind else None)
+    world.add_listener(lambda frame: recorded.append(frame) if frame[1] == kind else None)
     cluster.warm_up()
     successor = world.leader() % 5 + 1
     while not world.transfer(successor):
         world.run(1)  # its processor is busy
-    world.run(12_000)  # they look around every 10 s
-    asked = []
+    world.run(12_000)  # nodes scan every 10 s
+    proposal = []
     for number in range(500):
-        world.send_from_outside(heard[-1 - number % min(8, len(heard))])
+        world.send_from_outside(recorded[-1 - number % min(8, len(recorded))])
         if number % 5 == 0:
-            asked.append(world.propose(1 + number % 5, set_command(0, number)))
+            proposal.append(world.propose(1 + number % 5, set_command(0, number)))
         world.run(4)
     world.run(300)
-    assert sum(one.code == COMMITTED for one in asked) >= 95
+    assert sum(one.code == COMMITTED for one in proposal) >= 95
 
 
-def test_a_recorded_discover_gets_one_answer_from_the_whole_cluster():
+def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
     world = led(nodes=7)
-    world.run(12_000)  # they look around every 10 s
+    world.run(12_000)  # nodes scan every 10 s
     recorded = next(frame for frame in world.sent if frame[1] == DISCOVER)
     world.sent.clear()
     for _ in range(20):
@@ -200,26 +205,25 @@ def test_a_recorded_discover_gets_one_answer_from_the_whole_cluster():
     assert 20 <= len(caused) <= 30
 
 
-def test_an_old_command_that_is_played_back_does_not_even_reach_the_log():
-    """Once, 60 copies a second were written to flash, after the nodes had forgotten the
-    result."""
-    cluster, heard = BenchCluster(3), []
+def test_replayed_old_command_is_not_appended_to_the_log():
+    """Regression: once its result was evicted, 60 copies per second were written to flash."""
+    cluster, recorded = BenchCluster(3), []
     world = cluster.world
     cluster.warm_up()
     follower = world.leader() % 3 + 1
-    world.add_listener(lambda frame: heard.append(frame) if frame[1] == FORWARD else None)
+    world.add_listener(lambda frame: recorded.append(frame) if frame[1] == FORWARD else None)
     for _ in range(3):
         cluster.write(follower)
     cluster.settled()
     last = world.nodes[world.leader()].raft.log.last_index
     for _ in range(50):
-        world.send_from_outside(heard[0])
+        world.send_from_outside(recorded[0])
         world.run(10)
     assert world.nodes[world.leader()].raft.log.last_index == last
 
 
-def test_a_node_whose_flash_was_erased_joins_soon():
-    """Also while an attacker plays back frames (with seed 700000179, it once took 10 s)."""
+def test_wiped_node_rejoins_quickly():
+    """Even during a replay attack. Regression: with seed 700000179 it took 10 s."""
     world, _ = campaign.prepare(3, 5, 20, only="replays")
     assert world.run_until_true(world.leader, 5000)
     world.run(2000)

@@ -1,4 +1,4 @@
-"""tools.sim.timing: the work of a node takes as long as its table says."""
+"""tools.sim.timing: a node's work takes the time given in the cost table."""
 
 import itertools
 
@@ -18,7 +18,7 @@ def world(timing=None, seed=3):
 
 
 def write_ms(built):
-    """How many ms a write at the leader takes."""
+    """Return the latency of a write on the leader, in ms."""
     asked = built.propose(built.leader(), set_command(0, 7))
     assert built.run_until_true(lambda: asked.code is not None, 5000)
     assert asked.code == COMMITTED
@@ -31,7 +31,7 @@ def test_a_write_takes_as_long_as_its_parts():
     assert write_ms(world()) + least_ms < write_ms(world(Timing())) < 20
 
 
-def test_a_loop_that_sleeps_wakes_with_its_ticks():
+def test_sleeping_loop_wakes_only_on_ticks():
     timing = Timing(SLEEPS)
     for now_us in (0, 1, 123_456):
         for number in (1, 2):
@@ -43,7 +43,7 @@ def test_a_loop_that_sleeps_wakes_with_its_ticks():
     assert write_ms(world(timing)) > write_ms(world(Timing(SPINS)))
 
 
-def test_sectors_are_erased_ahead_in_quiet_moments():
+def test_sectors_are_erased_in_the_background_when_idle():
     built = world(Timing(SPINS))
     storage = built.nodes[built.leader()].driver.journal.storage
     assert storage.ready == SECTORS - 1 and not storage.dirty
@@ -65,21 +65,20 @@ def test_garbage_is_collected():
 
 
 def test_a_loop_does_not_sleep_while_it_expects_answers():
-    """Once, each answer waited for the next tick, and a write took twice as long."""
+    """Regression: each response waited for the next tick, which doubled the write latency."""
     took_ms = []
     for loop in LOOPS:
         built = world(Timing(loop))
         took_ms.append(0)
-        for pause_ms in range(0, 30, 3):  # no write finds the loops where the one before did
+        for pause_ms in range(0, 30, 3):  # vary the phase relative to the ticks
             built.run(pause_ms)
             took_ms[-1] += write_ms(built)
     spins, sleeps = took_ms
     assert spins < sleeps < spins + 10 * 9
 
 
-def test_nodes_send_their_acks_one_after_another():
-    """Once, all nodes finished writing the entry at the same moment, and then sent their acks at
-    the same time."""
+def test_followers_stagger_their_acks():
+    """Regression: all nodes finished writing the entry together, and acked simultaneously."""
     cluster = BenchCluster(5)
     acks_us = []
     cluster.world.add_listener(

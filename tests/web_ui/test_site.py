@@ -76,7 +76,7 @@ def test_an_app_that_came_with_a_link_runs_after_a_click_only(page, address):
 def test_a_lesson_asks_and_the_past_can_be_seen(page, address):
     page.goto(address + "#lesson=minority_heals")
     page.click("#begin")
-    page.get_by_text("Can it commit the change?").wait_for()
+    page.get_by_text("Can it commit the write?").wait_for()
     page.wait_for_function("toggle.textContent === 'Play'")  # it waits for a guess
     page.get_by_role("button", name="No", exact=True).click()
     for _ in range(5):

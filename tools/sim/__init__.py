@@ -1,20 +1,24 @@
-"""The simulator: the real firmware of many nodes in virtual time. One seed gives one run.
-docs/inside.md explains it.
+"""Deterministic simulator: the real firmware of many nodes, in virtual time.
+
+The seed determines the run. See docs/inside.md.
 
 The simulated cluster:
 
-    rates, links, air       the radio between nodes
-    rng                     random numbers that are the same on CPython and MicroPython
-    memory_flash, memory_storage   a flash chip, and a journal and files, in memory
-    memory_broker                a router and an MQTT broker, in memory
-    node, timing            a node: the real driver, and how long an ESP32 takes for its work
-    safety, checks          what must hold after every event
-    actions, world          all nodes and clients, and what can be done to them
+    rates, links, air              the radio medium
+    rng                            random numbers that are identical on CPython and MicroPython
+    memory_flash, memory_storage   in-memory flash chip, journal storage and files
+    memory_broker                  in-memory Wi-Fi router and MQTT broker
+    node, timing                   a simulated node, and the execution times of an ESP32
+    client, workload               a simulated client, and the commands that it sends
+    safety, checks                 invariants, checked after every event
+    histories                      the linearizability check
+    actions, world                 the event loop, and the actions that can be applied to it
 
-What uses it:
+Its users:
 
-    faults, campaign        many runs with random faults; recorder records one for the viewer
-    endurance               the calm end of some runs, which outlasts the firmware's timers
-    scenario, scenario_*    plays scenario files, such as those in lessons/
-    mutants                 copies of the firmware with a known bug
+    faults, campaign, workers      fuzz runs with random faults
+    endurance                      the final phase of some runs, which outlasts the firmware timers
+    recorder                       records a run for the viewer
+    scenario, scenario_*           runs scenario files, such as those in lessons/
+    mutants                        copies of the firmware with a known bug
 """

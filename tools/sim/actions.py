@@ -1,6 +1,6 @@
-"""What can be done to a simulated cluster: to its nodes, their clients and the radio.
+"""Actions on a simulated cluster: on its nodes, its clients and the radio medium.
 
-Each action is also a command of scenarios.
+Each method marked with `action` is also a scenario command, and its docstring is the help text.
 """
 
 from collections import deque
@@ -25,13 +25,15 @@ from raftnow.tools.sim.node import RXBUF_BYTES, SimulatedNode
 from raftnow.tools.sim.scenario_parser import form, spelled
 
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
-_AGAIN_US = 100_000  # an admin request to run an app is repeated this often
-_PATIENCE_US = 5_000_000  # and given up after this time
+_AGAIN_US = 100_000  # retry interval of the admin request to run an app
+_PATIENCE_US = 5_000_000  # timeout of that request
 
 
 def action(*forms):
-    """Mark a method as a command of scenarios with these `forms`. If the world has a `transcript`,
-    each call is added to it as a line of a scenario."""
+    """Mark a method as a scenario command with the syntax `forms`.
+
+    If the world has a `transcript`, each call is appended to it as a scenario line.
+    """
 
     def mark(method):
         @wraps(method)
@@ -59,14 +61,14 @@ class Proposal:
 
     @property
     def took_ms(self):
-        """Milliseconds until the answer."""
+        """The time from the proposal to its result, in milliseconds."""
         assert self.answered_us is not None, "no answer yet"
         return (self.answered_us - self.at_us) / 1000
 
 
 @dataclass(eq=False)
 class SimulatedRead:
-    """A read of the whole store and its result: `code` is None until the node has answered."""
+    """A read of the entire store and its result: `code` is None until the node has answered."""
 
     node: int
     boot: int
@@ -74,14 +76,14 @@ class SimulatedRead:
     at_us: int
     answered_us: int | None = None
     code: int | None = None
-    index: int = 0  # the last entry that the node had applied
+    index: int = 0  # the node's applied index at the time of the read
     values: Any = None
 
 
 class Actions:
-    """The methods of a World that change something."""
+    """The methods of World that change the simulated cluster."""
 
-    # What they use of the World.
+    # Provided by World.
     seed: int
     now_us: int
     air: Air
@@ -111,35 +113,33 @@ class Actions:
 
     @action("crash A..")
     def crash(self, node_id: int):
-        """Cut the node's power, if it has any."""
+        """Cut the node's power, if it is on."""
         self._power_off(self.nodes[node_id])
 
     @action("crash A in write N")
     def crash_in_write(self, node_id: int, writes: int):
-        """Cut the node's power in the middle of its N-th flash write from now on."""
+        """Cut the node's power during its N-th flash write from now."""
         self.nodes[node_id].cut_at_sync = writes
 
     @action("restart A..")
     def restart(self, node_id: int):
-        """Give the node power, if it has none."""
+        """Power the node on, if it is off."""
         if not self.nodes[node_id].alive:
             self._boot(self.nodes[node_id])
 
     def reset(self, node_id: int, why: str = ""):
-        """The node restarts itself, and says `why`."""
+        """Reboot the node, as the firmware does on its own. The reason `why` is ignored."""
         self.crash(node_id)
         self.restart(node_id)
 
     @action("tear A..")
     def tear(self, node_id: int):
-        """From now on, a power cut during a write leaves a part of the data on the node's
-        flash."""
+        """Enable torn writes: a power cut during a write leaves part of the data on flash."""
         self.nodes[node_id].tears = True
 
     @action("wipe A..")
     def wipe(self, node_id: int):
-        """Cut the node's power, and erase its flash, except for its config and the mark that it
-        has joined."""
+        """Cut the node's power and erase its flash, except for its config and its joined flag."""
         node = self.nodes[node_id]
         self._power_off(node)
         self.checks.wiped(node)
@@ -151,16 +151,16 @@ class Actions:
 
     @action("join N")
     def join(self, number: int):
-        """Switch on a new node with number N, which wants to join."""
+        """Power on a new node with id N, which asks to join the cluster."""
         if number in self.nodes or not 1 <= number < FIRST_CLIENT_ID:
-            raise ValueError("a new node needs a number that no other node has")
+            raise ValueError("a new node needs an unused id from 1 to %d" % (FIRST_CLIENT_ID - 1))
         node = self._new_node(number, voters=[])
         self.checks.added(node)
         self._boot(node)
 
     @action("stall A TIME")
     def stall(self, node_id: int, ms: float):
-        """For this time, the node's app stands still. Its radio still receives frames."""
+        """Pause the node's processor for this time. Its radio still receives frames."""
         node = self.nodes[node_id]
         if node.alive:
             node.pause(self.now_us, self.now_us + round(ms * 1000))
@@ -168,8 +168,9 @@ class Actions:
 
     @action("slow A TIME", "slow A TIME SHARE TIME")
     def slow(self, node_id: int, ms: float, stall: float = 0.0, stall_ms: float = 0):
-        """From now on, each flash write of the node takes this long. With SHARE, this share of the
-        writes takes the second time longer."""
+        """Set the duration of each flash write on the node. With SHARE, that share of the writes is
+        delayed further by the second TIME.
+        """
         node = self.nodes[node_id]
         node.write_us = round(ms * 1000)
         node.stall = stall
@@ -177,14 +178,14 @@ class Actions:
 
     @action("rxbuf A N")
     def rxbuf(self, node_id: int, size: int):
-        """From now on, the node has N bytes for frames that it has received and not yet read."""
+        """Set the size of the node's receive buffer to N bytes."""
         self.nodes[node_id].rxbuf_limit = size
 
     # Clients
 
     @action("propose A bytes HEX")
     def propose(self, node_id: int, command: bytes) -> Proposal:
-        """The app on the node proposes these bytes as a command."""
+        """Propose these bytes as a command, from the app on the node."""
         node = self.nodes[node_id]
         proposal = self.begin_proposal(node_id, command)
         if not node.alive:
@@ -198,8 +199,9 @@ class Actions:
 
     @action("read A", "read A LEVEL")
     def read(self, node_id: int, level: int = LINEARIZABLE) -> SimulatedRead:
-        """The app on the node reads the store as of now. `by lease`: the leader's lease
-        proves that it is current. `as it is`: what the node has applied, which may be old."""
+        """Read the store from the app on the node; linearizable by default. `by lease`: a lease
+        read, which relies on the leader lease. `as it is`: a stale read of the local copy.
+        """
         node = self.nodes[node_id]
         reading = SimulatedRead(node_id, node.boots, level, self.now_us)
         self.readings.append(reading)
@@ -227,7 +229,7 @@ class Actions:
             reading.values = contents(driver.state_machine)
 
     def begin_proposal(self, who: int, command: bytes) -> Proposal:
-        """A node's app or a client, `who`, proposes `command`."""
+        """Record that `who`, the id of a node or client, proposes `command`."""
         proposal = Proposal(who, command, self.now_us)
         self.proposals.append(proposal)
         self._note(b"asked", who, command)
@@ -235,7 +237,7 @@ class Actions:
         return proposal
 
     def end_proposal(self, proposal: Proposal, code: int, index: int, term: int):
-        """Whoever proposed it learns the result."""
+        """Record the result that the proposer received."""
         proposal.code, proposal.index, proposal.term = code, index, term
         proposal.answered_us = self.now_us
         if code == COMMITTED:
@@ -245,31 +247,33 @@ class Actions:
 
     @action("client TIME")
     def client(self, patience_ms: float):
-        """Start a client on a host, which makes one change after another. If a node does not answer
-        within this time, it asks another one."""
+        """Start a client that makes one write after another. It retries on another node if it gets
+        no answer within this time.
+        """
         number = len(self.clients)
         random = Random("%d/client %d" % (self.seed, number))
         self.clients.append(SimulatedClient(self, FIRST_CLIENT_ID + number, random, patience_ms))
 
     @action("admin transfer A", "order transfer A")
     def transfer(self, target: int) -> bool:
-        """Tell the leader to transfer leadership to A. Prints `rejected` if that is not
-        possible."""
+        """Ask the leader to transfer leadership to A. Prints `rejected` if it cannot."""
         return self._on_leader(lambda raft: raft.transfer(target))
 
     @action("admin ROLE A", "order ROLE A")
     def change(self, role: int, member: int) -> bool:
-        """Tell the leader to `remove`, `promote` or `demote` A."""
+        """Ask the leader to `remove`, `promote` or `demote` A."""
         return self._on_leader(lambda raft: membership.change_role(raft, member, role))
 
     @action("app N")
     def app(self, number: int):
-        """Give all nodes app N."""
+        """Deploy app N to all nodes."""
         self.push(b"app 500\n" + b"%500d" % number)
 
     def push(self, bundle: bytes):
-        """As `raftnow app push`: send `bundle` (tools.boards.apps) to all nodes that have power,
-        then tell the leader to run it everywhere. Tries for some seconds."""
+        """Deploy `bundle` (see tools.boards.apps) as `raftnow app push` does.
+
+        Send it to all running nodes, then ask the leader to activate it. Retry for a few seconds.
+        """
         message = Message()
         message.type, message.src = APP_CHUNK, FIRST_CLIENT_ID
         message.digest, message.total = number_of(sha256(bundle).digest()), len(bundle)
@@ -292,7 +296,7 @@ class Actions:
     def _on_leader(self, give):
         leader = self.leader()
         if leader is not None and self.nodes[leader].busy_until_us > self.now_us:
-            return False  # the leader stands still
+            return False  # the leader is stalled
         try:
             if leader is not None:
                 self.touch(leader, give)
@@ -304,13 +308,13 @@ class Actions:
 
     @action("cut A -> B")
     def cut(self, a: int, b: int):
-        """Nothing that A sends reaches B."""
+        """Cut the link in one direction: no frame from A reaches B."""
         self.air.cut(self.nodes[a].mac, self.nodes[b].mac)
         self.links("%d is not heard by %d" % (a, b))
 
     @action("mend A -> B")
     def mend(self, a: int, b: int):
-        """B hears A again."""
+        """Restore the link from A to B."""
         self.air.heal(self.nodes[a].mac, self.nodes[b].mac)
         self.links("%d is heard by %d again" % (a, b))
 
@@ -322,79 +326,76 @@ class Actions:
 
     @action("partition GROUPS")
     def partition(self, groups: list[list[int]]):
-        """Nodes hear each other only within a group, as in `1 2 | 3 4 5`. A node may be in
-        several groups."""
+        """Partition the network, as in `1 2 | 3 4 5`. A node may be in several groups."""
         self.air.partition([[self.nodes[node_id].mac for node_id in group] for group in groups])
         self.links("the radio is split: " + " | ".join(str(list(g))[1:-1] for g in groups))
 
     @action("lose SHARE")
     def lose(self, share: float):
-        """From now on, this share of all frames is lost, at random."""
+        """Set the probability that a frame is lost."""
         self.air.set_loss(share)
 
     @action("duplicate SHARE")
     def duplicate(self, share: float):
-        """From now on, this share of all frames arrives twice."""
+        """Set the probability that a frame is delivered twice."""
         self.air.set_duplicate(share)
 
     @action("delay TIME")
     def delay(self, ms: float):
-        """From now on, each frame arrives up to this much later, at random: so one frame may
-        overtake another."""
+        """Delay each frame by a random time up to this limit, which can reorder frames."""
         self.air.set_delay(0, ms)
 
     @action("radio")
     def radio(self):
-        """From now on, nodes have positions, and the radio depends on them (docs/inside.md)."""
+        """Switch to the 802.11 radio model, with backoff and collisions (docs/inside.md)."""
         self.air.use("radio")
 
     @action("place A X Y")
     def place(self, node_id: int, x: float, y: float):
-        """Put the node at this position, in metres."""
+        """Move the node to this position, in metres."""
         self.air.place(self.nodes[node_id].mac, (x, y))
 
     @action("jam TIME")
     def jam(self, ms: float):
-        """Fill the channel with noise for this time: nodes that want to send must wait."""
+        """Jam the channel for this time: nodes must wait before they send."""
         self.air.jam(self.now_us, self.now_us + round(ms * 1000))
         self.links("the radio is jammed for %d ms" % ms)
 
     @action("hear A HEX")
     def disturb(self, node_id: int, frame: bytes):
-        """The node hears a frame with these bytes, which no node sent."""
+        """Deliver these bytes to the node as a frame that no node sent."""
         self.deliver(node_id, frame)
 
     @action("play back frame N -> A")
     def play_back(self, number: int, node_id: int):
-        """The node hears the N-th frame that was sent so far once more; after the last one, it
-        counts from the first again."""
+        """Replay the N-th frame sent so far to the node. N wraps around after the last frame."""
         if self.sent:
             self.deliver(node_id, self.sent[number % len(self.sent)])
 
     @action("hold back A TIME")
     def hold_back(self, node_id: int, ms: float):
-        """For this time, the node hears nothing. An attacker records the frames for it."""
+        """Let an attacker intercept all frames for the node during this time."""
         self.held[node_id] = self.now_us + round(ms * 1000), []
 
     @action("give back A")
     def give_back(self, node_id: int):
-        """The node hears now the frames that were held back."""
+        """Deliver the frames that `hold back` intercepted."""
         for frame in self.held.pop(node_id, (0, ()))[1]:
             self.deliver(node_id, frame)
 
     @action("skip TIME")
     def skip(self, ms: float):
-        """All clocks jump forward by this time, and nothing else happens."""
+        """Move all clocks forward by this time, without running any events."""
         self.skipped_us += round(ms * 1000)
 
     @action("advance clock A TIME")
     def advance_clock(self, node_id: int, ms: float):
-        """The node's clock jumps forward by this time. Leases are not safe then."""
+        """Move the node's clock forward by this time. This makes lease reads unsafe."""
         self._shift_clock(self.nodes[node_id], ms)
 
     @action("stop clock A TIME")
     def stop_clock(self, node_id: int, ms: float):
-        """The node's clock stands still for this time. Leases are not safe then."""
+        """Stop the node's clock for this time. This makes lease reads unsafe."""
         self._shift_clock(self.nodes[node_id], -ms)
 
     def _shift_clock(self, node, ms: float) -> None:
@@ -405,12 +406,13 @@ class Actions:
 
     @action("age A TIME")
     def age(self, node_id: int, left_ms: float):
-        """From now on, the node boots as if it had run for 12 days: its epoch ends after this time,
-        and its clock passes 2**30 ms."""
+        """Make the node boot as if it had run for 12 days: after this time, its epoch ends and its
+        clock passes 2**30 ms.
+        """
         self.nodes[node_id].epoch_left_ms = left_ms
 
     def repair(self):
-        """Repair radio, flash and power of all nodes, and stop all clients."""
+        """Clear all radio, flash and power faults, and stop all clients."""
         self.held.clear()
         self.air.calm(self.now_us)
         self._await_air(self.air.next_us())

@@ -1,19 +1,19 @@
-"""The radio channel between nodes: airtime, carrier sense, collisions, distance, loss, faults.
+"""The radio medium: airtime, carrier sense, collisions, path loss, frame loss and faults.
 
     air = Air(random.Random(7))                      # or Air(random.Random(7), "radio")
     air.station(A); air.station(B)
     air.submit(now_us, A, 50, token="hello")
     while (due_us := air.next_us()) is not None:
         for at_us, frame, deliveries, done in air.advance(due_us):
-            print(frame.token, deliveries)           # "hello", and that B hears it
+            print(frame.token, deliveries)           # "hello", received by B
 
-It has no clock and does no IO: the caller gives it the time in microseconds, and a `random.Random`.
-So the same calls with the same seed give the same result. The simulator uses it in virtual time,
-virtual boards use it in real time.
+The model has no clock and does no I/O: the caller supplies the time in microseconds and a
+`random.Random`, so the same calls with the same seed give the same result. The simulator drives it
+in virtual time, virtual boards in real time.
 
-`submit` gives a frame to a station's radio. Who receives it is known only when it ends: `next_us`
-says when to call again, and `advance` returns what has happened until then. All frames are
-broadcast. docs/inside.md describes the model, and what it leaves out.
+`submit` queues a frame in a station's radio. Its receivers are known only when the transmission
+ends: `next_us` returns the time of the next event, and `advance` returns the events up to a given
+time. All frames are broadcast. docs/inside.md describes the model and its limits.
 """
 
 from collections import deque
@@ -27,100 +27,101 @@ from typing import Any, NamedTuple
 from raftnow.tools.sim.links import Links, check_probability
 from raftnow.tools.sim.rates import RATES, airtime_us
 
-QUEUE_MAX = 32  # frames that wait in a radio; if it is full, it drops the newest
-SLOT_US = 9  # of backoff (802.11g)
-_NEAR_DBM = -40  # the signal strength if sender or receiver has no position
+QUEUE_MAX = 32  # frames in a transmit queue; a full queue drops the newest
+SLOT_US = 9  # backoff slot time (802.11g)
+_NEAR_DBM = -40  # signal strength if the sender or the receiver has no position
 _SENT_DBM = 20  # ESP-IDF: default maximum
-_FIRST_METRE_DB = 40  # loss over the first metre: free space at 2.44 GHz
-_DECADE_DB = 30  # loss for each tenfold distance: 20 in free space, 40 with walls
-_SENSED_DBM = -82  # carrier sense notices signals from this strength on: 802.11 OFDM CCA
-_MARGIN_DB = 10  # a frame that is stronger than another by this much is received, as in ns-2
+_FIRST_METRE_DB = 40  # path loss over the first metre: free space at 2.44 GHz
+_DECADE_DB = 30  # path loss per tenfold distance: 20 in free space, 40 with walls
+_SENSED_DBM = -82  # carrier sense threshold: 802.11 OFDM CCA
+_MARGIN_DB = 10  # capture threshold: a frame this much stronger survives a collision, as in ns-2
 
 
 class Profile(NamedTuple):
-    """How stations share a channel."""
+    """Medium access parameters."""
 
     difs_us: int  # the channel must be idle for this long before the backoff begins: 802.11g
     slots: int  # the longest backoff, in slots: 802.11g
-    blind_us: int  # a station does not sense a frame that began less than this ago: one slot
-    frame_us: int  # the shortest time from one frame of a radio to its next: measured at 54 Mbit/s
+    blind_us: int  # a transmission is not sensed until this long after its start: one slot
+    frame_us: int  # minimum interval between a radio's frames: measured at 54 Mbit/s
 
 
 PROFILES = {"plain": Profile(0, 0, 0, 0), "radio": Profile(28, 15, SLOT_US, 260)}
 
-# In the same microsecond, frames end before others begin.
+# Within one microsecond, transmissions end before others begin.
 _ENDS, _BEGINS = range(2)
 
 
 @dataclass(eq=False)
 class _Medium:
-    """A channel."""
+    """The state of one channel."""
 
     channel: int
-    active: list["Frame"] = field(default_factory=list)  # on the air, in the order they began
-    busy_us: int = 0  # total time in which any station sent
+    active: list["Frame"] = field(default_factory=list)  # being transmitted, by start time
+    busy_us: int = 0  # total time during which any station was transmitting
     busy_until_us: int = 0
 
 
 @dataclass(eq=False)
 class Station:
-    """A radio: its channel, the frames that it has to send, and its airtime."""
+    """A radio, with its channel, transmit queue and counters."""
 
     mac: bytes
     medium: _Medium | None = None  # its channel
     on: bool = False
     rate: float = 1  # Mbit/s
-    position: tuple[float, float] | None = None  # metres; None: it hears all, and all hear it
-    queue: deque["Frame"] = field(default_factory=deque)  # the first one waits or is on the air
-    slots: int = 0  # backoff slots that it still has to wait
-    idle_us: int = 0  # since when the channel is idle for it: the backoff begins DIFS later
-    start_us: int = 0  # when the first frame in the queue may begin
-    ready_us: int = 0  # when the radio has finished with the last frame
-    frames: int = 0  # number of frames that it has sent
-    airtime_us: int = 0  # total time that those frames took
+    position: tuple[float, float] | None = None  # metres; None: in range of all stations
+    queue: deque["Frame"] = field(default_factory=deque)  # the head is contending or being sent
+    slots: int = 0  # remaining backoff slots
+    idle_us: int = 0  # when it last sensed the channel become idle; the backoff begins DIFS later
+    start_us: int = 0  # when the head of the queue may be transmitted
+    ready_us: int = 0  # when the radio is ready for the next frame
+    frames: int = 0  # frames sent
+    airtime_us: int = 0  # total airtime of those frames
 
 
 @dataclass(eq=False)
 class Frame:
-    """A frame that waits, or is on the air."""
+    """A frame that is queued or being transmitted."""
 
     sender: Station
     length: int
     token: Any
-    order: int  # of frames that may begin at the same moment, the lowest is first
+    order: int  # tie-breaker for frames that may begin at the same time: lowest first
     medium: _Medium | None = None
     begin_us: int | None = None
     end_us: int | None = None
     rate: float | None = None
-    listeners: list[Station] = field(default_factory=list)  # stations that the links let it reach
-    against: list[Station] = field(default_factory=list)  # stations that send at the same time
+    listeners: list[Station] = field(default_factory=list)  # stations reachable over the links
+    overlapping: list[Station] = field(
+        default_factory=list
+    )  # stations whose transmissions overlap it
 
 
 class Air(Links):
     """All channels and all stations. MACs are bytes of length 6."""
 
     def __init__(self, rng: Random, profile: str = "plain"):
-        """`profile`: see use()."""
+        """Create an empty medium. See `use` for `profile`."""
         super().__init__(rng)
         self.stations = {}
-        # None, or reach(frame, stations), which returns those stations that the frame may reach.
+        # Optional filter: reach(frame, stations) returns the stations that the frame may reach.
         self.reach: Callable | None = None
         self._now_us = 0
         self._media = {}  # channel -> _Medium
-        self._waiting = []  # Stations with a frame that waits to begin
-        self._due_us = None  # when the next frame of _waiting may begin
+        self._waiting = []  # stations that are contending for their channel
+        self._due_us = None  # earliest start time among _waiting
         self._events = []  # heap of (us, phase, serial, method, argument)
         self._serial = 0
-        self._told = []  # what advance() returns next
-        self._jammed_us = 0  # until then, all stations sense noise
+        self._output = []  # what advance() returns next
+        self._jammed_us = 0  # all stations sense noise until this time
         self._delay_us = (0, 0)  # shortest and longest extra delay
         self._duplicate = 0.0
         self._levels = {}  # (Station, Station) -> dBm, a cache
         self.use(profile)
 
     def use(self, profile: str):
-        """From now on, stations share a channel without gaps and collisions ("plain"), or as in
-        802.11 ("radio")."""
+        """Select the access profile: "plain" has no gaps or collisions, "radio" follows 802.11."""
         self.profile = PROFILES[profile]
 
     # --- stations ---
@@ -128,10 +129,13 @@ class Air(Links):
     def station(
         self, mac: bytes, channel: int = 1, on: bool = True, rate: float | None = None
     ) -> Station:
-        """Add a station, or change its channel, power or rate (Mbit/s; None: as before). Returns
-        the Station.
+        """Add a station, or change its channel, power state or rate, and return it.
 
-        A station that is switched off hears nothing. Frames that wait in its radio are still sent.
+        Args:
+            mac: The station's MAC address.
+            channel: The Wi-Fi channel.
+            on: False: the station receives nothing, but frames already queued are still sent.
+            rate: Mbit/s, or None to leave it unchanged.
         """
         station = self.stations.get(mac)
         if station is None:
@@ -145,26 +149,33 @@ class Air(Links):
         return station
 
     def place(self, mac: bytes, position: tuple[float, float] | None):
-        """Put a station at (x, y) metres. With None, it hears all stations, and all hear it."""
+        """Move a station to (x, y) in metres. With None, it is in range of all stations."""
         self.stations[mac].position = position
         self._levels.clear()
 
     # --- frames ---
 
     def submit(self, now_us: int, src: bytes, length: int, token: Any = None) -> int:
-        """Give a frame of `length` payload bytes to the radio of `src`; returns next_us().
+        """Queue a frame in the radio of `src`.
 
-        `token`: any value; advance() returns it as Frame.token.
+        Args:
+            now_us: The current time.
+            src: The sender's MAC address.
+            length: The payload size in bytes.
+            token: Any value; `advance` returns it as `Frame.token`.
+
+        Returns:
+            The time at which to call `advance` next.
         """
         sender = self.stations[src]
         self._run(now_us)
         frame = Frame(sender, length, token, self._next())
         if len(sender.queue) >= QUEUE_MAX:
             self.lost["overflow"] += 1
-            self._told.append((now_us, frame, [], True))
+            self._output.append((now_us, frame, [], True))
             return now_us
         sender.queue.append(frame)
-        self._aim(frame)
+        self._find_listeners(frame)
         if len(sender.queue) == 1:
             self._contend(sender)
         due_us = self.next_us()
@@ -172,21 +183,22 @@ class Air(Links):
         return due_us
 
     def next_us(self) -> int | None:
-        """When to call advance() next; None if nothing is going to happen."""
-        if self._told:
+        """Return the time at which to call `advance` next, or None if nothing is pending."""
+        if self._output:
             return self._now_us
         return self._events[0][0] if self._events else None
 
     def advance(self, now_us: int) -> list[tuple[int, Frame, list[tuple[bytes, int]], bool]]:
-        """Everything that has happened since the last call, until `now_us`, in order.
+        """Run the model until `now_us`.
 
-        A list of (time in us, Frame, deliveries, done). `deliveries`: (MAC, RSSI in dBm) of the
-        stations that receive the frame at that moment. `done`: the sender's radio has finished with
-        it; only delayed deliveries may still follow.
+        Returns:
+            The events since the last call, in order, as (time in us, frame, deliveries, done).
+            `deliveries` lists (MAC, RSSI in dBm) for each station that receives the frame at that
+            time. `done` is True when the transmission ends; only delayed deliveries can follow.
         """
         self._run(now_us)
-        told, self._told = self._told, []
-        return told
+        output, self._output = self._output, []
+        return output
 
     def _run(self, now_us):
         events = self._events
@@ -202,8 +214,8 @@ class Air(Links):
     def _at(self, at_us, phase, method, argument):
         heappush(self._events, (at_us, phase, self._next(), method, argument))
 
-    def _aim(self, frame):
-        """Find the stations that the links let the frame reach."""
+    def _find_listeners(self, frame):
+        """Set the frame's listeners to the stations reachable over the links."""
         sender = frame.sender
         medium = frame.medium = sender.medium
         stations = self.stations.values()
@@ -216,7 +228,7 @@ class Air(Links):
     # --- carrier sense ---
 
     def _contend(self, station):
-        """Let `station` wait for its channel, with the first frame of its queue."""
+        """Make `station` contend for its channel, to send the head of its queue."""
         self._waiting.append(station)
         self._plan(station)
 
@@ -228,10 +240,10 @@ class Air(Links):
         self._count_down(station)
         for frame in station.medium.active:
             self._defer(station, frame)
-        self._await()
+        self._schedule_start()
 
     def _defer(self, station, frame):
-        """If `station` senses `frame`, it starts later."""
+        """Postpone the start of `station` if it senses `frame`."""
         if frame.sender is not station:
             if station.start_us < frame.begin_us + self.profile.blind_us:
                 return
@@ -247,8 +259,8 @@ class Air(Links):
         start_us = station.idle_us + self.profile.difs_us + station.slots * SLOT_US
         station.start_us = max(start_us, station.ready_us)
 
-    def _await(self):
-        """Call _begins() when the first waiting station may begin."""
+    def _schedule_start(self):
+        """Schedule `_begins` for the earliest start time of a contending station."""
         due_us = min([station.start_us for station in self._waiting])
         if self._due_us is None or due_us < self._due_us:
             self._due_us = due_us
@@ -256,28 +268,28 @@ class Air(Links):
 
     def _begins(self, due_us):
         if due_us != self._due_us:
-            return  # an earlier call has done it
+            return  # superseded by an earlier event
         self._due_us = None
         ready = [station for station in self._waiting if station.start_us == due_us]
         for station in sorted(ready, key=lambda station: station.queue[0].order):
-            if station.start_us == due_us:  # else it has sensed one that began just now
+            if station.start_us == due_us:  # otherwise it deferred to a frame that just began
                 self._waiting.remove(station)
                 self._start(station, station.queue[0])
         if self._waiting:
-            self._await()
+            self._schedule_start()
 
     def _start(self, station, frame):
-        """`station` begins to send `frame`."""
+        """Begin transmitting `frame` from `station`."""
         if frame.medium is not station.medium:
-            self._aim(frame)  # the sender has changed its channel
+            self._find_listeners(frame)  # the sender has changed its channel
         medium, now_us = frame.medium, self._now_us
         frame.rate = station.rate
         frame.begin_us = now_us
         frame.end_us = end_us = now_us + airtime_us(frame.length, frame.rate)
         for other in medium.active:
             if other.end_us > now_us:
-                frame.against.append(other.sender)
-                other.against.append(station)
+                frame.overlapping.append(other.sender)
+                other.overlapping.append(station)
         medium.active.append(frame)
         for waiting in self._waiting:
             if waiting.medium is medium:
@@ -291,17 +303,17 @@ class Air(Links):
     # --- reception ---
 
     def _ends(self, frame):
-        heard = []
+        received = []
         for station in frame.listeners:
             if not self._tuned(station, frame):
                 continue
             level, reason = self._received(frame, station)
             if reason is None:
-                heard.append((station, level))
+                received.append((station, level))
             else:
                 self.lost[reason] += 1
         frame.medium.active.remove(frame)
-        self._told.append((self._now_us, frame, self._delivered(frame, heard), True))
+        self._output.append((self._now_us, frame, self._delivered(frame, received), True))
         sender = frame.sender
         sender.ready_us = frame.begin_us + self.profile.frame_us
         sender.queue.popleft()
@@ -311,13 +323,13 @@ class Air(Links):
     def _tuned(self, station, frame):
         return station.on and station.medium is frame.medium
 
-    def _delivered(self, frame, heard):
-        """The deliveries that happen now. Delayed ones are scheduled."""
+    def _delivered(self, frame, received):
+        """Return the immediate deliveries, and schedule the delayed ones."""
         least_us, most_us = self._delay_us
         if not (most_us or self._duplicate):
-            return [(station.mac, level) for station, level in heard]
+            return [(station.mac, level) for station, level in received]
         deliveries = []
-        for station, level in heard:
+        for station, level in received:
             for _ in range(1 + (self.rng.random() < self._duplicate)):
                 delay_us = self.rng.randint(least_us, most_us)
                 if delay_us:
@@ -330,14 +342,14 @@ class Air(Links):
     def _arrives(self, late):
         frame, station, level = late
         if self._tuned(station, frame):
-            self._told.append((self._now_us, frame, [(station.mac, level)], False))
+            self._output.append((self._now_us, frame, [(station.mac, level)], False))
 
     def _received(self, frame, station):
-        """(RSSI in dBm, why `station` does not receive `frame`; None if it does)."""
+        """Return (RSSI in dBm, reason for the loss), with reason None if `frame` is received."""
         level = self._level(frame.sender, station)
         if level < RATES[frame.rate].dbm or frame.rate < 1 <= station.rate:
-            return level, "weak"  # long range is received only by radios that use it, too
-        for other in frame.against:
+            return level, "weak"  # only radios in long range mode receive long range frames
+        for other in frame.overlapping:
             if other is station:
                 return level, "deaf"
             if self._level(other, station) > level - _MARGIN_DB:
@@ -345,7 +357,7 @@ class Air(Links):
         return level, None
 
     def _level(self, sender, station):
-        """The strength of `sender` at `station`, whole dBm."""
+        """Return the signal strength of `sender` at `station`, rounded to integer dBm."""
         if sender.position is None or station.position is None:
             return _NEAR_DBM
         link = sender, station
@@ -358,8 +370,7 @@ class Air(Links):
     # --- faults ---
 
     def set_delay(self, min_ms: float, max_ms: float):
-        """Delay each delivery by a random time in this range, ms. So frames may change their
-        order."""
+        """Delay each delivery by a random time in this range, which can reorder frames."""
         self._delay_us = int(min_ms * 1000), int(max_ms * 1000)
 
     def set_duplicate(self, p: float):
@@ -368,8 +379,7 @@ class Air(Links):
         self._duplicate = p
 
     def jam(self, now_us: int, until_us: int):
-        """Noise on all channels until `until_us`. Frames on the air are lost; stations wait for its
-        end before they send."""
+        """Jam all channels until `until_us`: frames in flight are lost, and senders wait."""
         self._run(now_us)
         self._jammed_us = until_us
         for medium in self._media.values():
@@ -380,8 +390,10 @@ class Air(Links):
             self._plan(station)
 
     def calm(self, now_us: int):
-        """Go back to the plain profile, without positions, noise, loss, delays and copies. Cuts and
-        partitions stay: heal() ends them."""
+        """Return to the plain profile, without positions, noise, loss, delay or duplication.
+
+        Cuts and partitions remain until `heal` is called.
+        """
         self.use("plain")
         for mac in self.stations:
             self.place(mac, None)
@@ -396,10 +408,10 @@ class Air(Links):
     # --- counters ---
 
     def stats(self) -> dict[str, dict]:
-        """Counters for each station (by MAC in hex) and channel, and lost frames by reason.
+        """Return counters per station (by MAC in hex) and per channel, and losses by reason.
 
-        `airtime_us`: preamble and bytes, without DIFS and backoff. `busy_us`: time in which any
-        station on the channel sent.
+        `airtime_us` covers the preamble and the data, without DIFS and backoff. `busy_us` is the
+        time during which any station on the channel was transmitting.
         """
         return {
             "stations": {

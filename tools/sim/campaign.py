@@ -1,4 +1,4 @@
-"""Runs of the simulator, as `make sim` and `make fuzz` start them."""
+"""Single runs and fuzz campaigns of the simulator, for `make sim` and `make fuzz`."""
 
 import sys
 import time
@@ -16,8 +16,8 @@ from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.workers import workers
 from raftnow.tools.sim.world import World
 
-MIX = (3, 5, 7)  # numbers of nodes; the seed chooses one
-_LONG_MIX = (3, 5, 3)  # the same for long runs, whose cost grows with the square of it
+MIX = (3, 5, 7)  # cluster sizes; the seed chooses one
+_LONG_MIX = (3, 5, 3)  # sizes for long runs, whose cost is quadratic in the size
 FAULTS_S = 30
 KINDS = (
     "elections",
@@ -31,13 +31,13 @@ KINDS = (
     "committed",
 )
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
-_COVERAGE_RUNS = 100  # with fewer runs, that is not checked
-_COVERAGE_TIMER_RUNS = 1000  # from so many runs on, each timer must expire in one of them
-_LONG_EVERY = 40  # one seed in so many has the default settings, and outlasts every timer
-_SHORT_EVERY = 4  # one in so many has a short endurance phase
-_COVERAGE_NODES = 3  # nor with fewer nodes: they have hardly any conflicts and snapshots
+_COVERAGE_RUNS = 100  # smaller campaigns skip the coverage check
+_COVERAGE_TIMER_RUNS = 1000  # campaigns of this size must see each timer expire
+_LONG_EVERY = 40  # every n-th seed uses the default settings and outlasts every timer
+_SHORT_EVERY = 4  # every n-th seed has a short endurance phase
+_COVERAGE_NODES = 3  # smaller clusters skip the coverage check: conflicts and snapshots are rare
 _CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a normal one
-_DRIFTS_PPM = (100, 9000)  # two clocks may run apart by `drift_percent`, 2 by default
+_DRIFTS_PPM = (100, 9000)  # two clocks may differ in rate by `drift_percent`, 2 by default
 _PROGRESS_S = 5
 _SHRINK = "make shrink SEED=%d NODES=%d SECONDS=%g > new.txt"
 _SUMS = ("events", "virtual_seconds", "operations", "undecided", *KINDS)
@@ -51,23 +51,32 @@ def prepare(
     only: str = "",
     new_world: Callable[..., World] = World,
 ) -> tuple[World, RandomFaults]:
-    """A World, and the RandomFaults that will happen in it. `nodes` 0: the seed chooses.
-    `transcript`: a list that gets all actions (see World). `only`: see RandomFaults. `new_world`:
-    takes the arguments of World."""
+    """Create the World of a run and schedule its faults.
+
+    Args:
+        seed: Determines the run.
+        nodes: The cluster size, or 0 to derive it from the seed.
+        seconds: The duration of the fault phase, in virtual time.
+        transcript: A list to which all actions are appended (see World).
+        only: Restricts the kinds of faults (see RandomFaults).
+        new_world: A factory that takes the arguments of World.
+    """
     options = drawn(seed, nodes)
-    told = (seed, options["nodes"], seconds, only and " ONLY=" + only)
+    values = (seed, options["nodes"], seconds, only and " ONLY=" + only)
     world = new_world(
         seed,
         **options,
-        replay="make sim SEED=%d NODES=%d SECONDS=%g%s" % told,
+        replay="make sim SEED=%d NODES=%d SECONDS=%g%s" % values,
     )
     world.transcript = transcript
     return world, RandomFaults(world, seconds, only)
 
 
 def broken_in(world: World, play: Callable[[], object]) -> Violation | None:
-    """Call `play()`; return the Violation that it raises, or None. Any other exception is a
-    violation, too, except for RecordingError."""
+    """Call `play()` and return the Violation that it raises, or None.
+
+    RecordingError propagates. Any other exception is converted to a Violation.
+    """
     try:
         play()
     except Violation as violation:
@@ -80,7 +89,7 @@ def broken_in(world: World, play: Callable[[], object]) -> Violation | None:
 
 
 def drawn(seed: int, nodes: int = 0) -> dict:
-    """The options of a World with faults that follow from the seed."""
+    """Return the World options that a run with faults derives from its seed."""
     is_long = seed % _LONG_EVERY == 0
     nodes = nodes or (_LONG_MIX if is_long else MIX)[seed % len(MIX)]
     return {
@@ -92,7 +101,7 @@ def drawn(seed: int, nodes: int = 0) -> dict:
 
 
 def endurance_seconds(seed: int, seconds: float = FAULTS_S, only: str = "") -> float:
-    """How long the endurance phase of a run lasts. Only runs with all their faults have one."""
+    """Return the duration of a run's endurance phase. Shortened or restricted runs have none."""
     if only or seconds < FAULTS_S or seed % _SHORT_EVERY:
         return 0
     return SHORT_S if seed % _LONG_EVERY else LONG_S
@@ -105,12 +114,23 @@ def run(
     record: str | None = None,
     only: str = "",
 ) -> dict:
-    """One run: faults for `seconds` of virtual time; then everything is repaired, and all nodes
-    must become equal. Some seeds go on with an endurance phase (tools.sim.endurance).
+    """Run one simulation: inject faults, clear them, and require all nodes to converge.
 
-    `record`: the file for a recording. `only`: see RandomFaults. Returns a dict for JSON. If a
-    property did not hold, `ok` is False, and `violation` has its name, the facts, the virtual time
-    and the command that shows it again. Raises RecordingError.
+    Some seeds continue with an endurance phase (tools.sim.endurance).
+
+    Args:
+        seed: Determines the run.
+        nodes: The cluster size, or 0 to derive it from the seed.
+        seconds: The duration of the fault phase, in virtual time.
+        record: The path of a recording to write, or None.
+        only: Restricts the kinds of faults (see RandomFaults).
+
+    Returns:
+        A JSON-serializable report. If a property was violated, `ok` is False and `violation` holds
+        its name, the details, the virtual time and the command that reproduces it.
+
+    Raises:
+        RecordingError: The recording cannot be written.
     """
     world, faults = prepare(seed, nodes, seconds, only=only)
     endurance = Endurance(world, endurance_seconds(seed, seconds, only))
@@ -120,7 +140,7 @@ def run(
 def play_run(
     world: World, faults: RandomFaults, last_phase, seconds: float, record: str | None
 ) -> dict:
-    """Play a prepared run; see `run`. `last_phase` has `play()` and `expired`, as an Endurance."""
+    """Execute a prepared run; see `run`. `last_phase` has `play` and `expired`, like Endurance."""
     first_nodes = len(world.nodes)
     if record:
         recorder = Recorder(world)
@@ -161,7 +181,7 @@ def play_run(
 
 
 def _limits(seed, nodes):
-    """Small limits for the log, so that most runs take many snapshots, some of them in chunks."""
+    """Return small log limits, so that most runs take many snapshots, some in several chunks."""
     random = Random("%d/limits" % seed)
     return {
         "snapshot_entries": random.choice((4, 8, 16, 64)),
@@ -169,7 +189,7 @@ def _limits(seed, nodes):
         "log_bytes": random.choice((1024, 8192)),
         "window": random.choice((4, 64)),
         **random.choice(_CAPACITIES),
-        # Short times, so that the leader changes the members many times in a run.
+        # Short timers, so that a run has many membership changes.
         "planned_voters": random.choice((nodes, nodes, max(1, nodes - 2))) | 1,
         "promote_ms": random.choice((100, 500, 2000)),
         "remove_ms": random.choice((1000, 3000, 60_000)),
@@ -185,24 +205,34 @@ def fuzz(
     one_run: Callable[..., dict] = run,
     timers: tuple[str, ...] = TIMERS,
 ) -> dict:
-    """Do `runs` runs, with the seeds from `first_seed` on, on all cores of this host. Stops at the
-    first violation. `one_run` replaces `run`, and `timers` are those that its runs can reach.
+    """Run consecutive seeds on all cores, and stop at the first violation.
 
-    Returns a dict for JSON, with sums over all runs, and the share of runs in which each kind of
-    event was `present`, and the number of runs in which each long timer `expired`. `ok` is False if
-    there was a `violation`, or if some kinds of events or timers were too `rare` to be tested.
     Progress and errors go to standard error.
+
+    Args:
+        runs: The number of seeds.
+        nodes: The cluster size, or 0 to derive it from each seed.
+        seconds: The duration of each fault phase, in virtual time.
+        first_seed: The lowest seed.
+        one_run: The function that runs one seed, like `run`.
+        timers: The long timers that can expire in the runs of `one_run`.
+
+    Returns:
+        A JSON-serializable report with totals over all runs. `present` is the share of runs with
+        each kind of event, and `expired` the number of runs in which each timer expired. `ok` is
+        False if there was a `violation`, or if some events or timers were too `rare` to count as
+        tested.
     """
-    began_s = told_s = time.perf_counter()
+    began_s = reported_s = time.perf_counter()
     results = []
-    one = partial(one_run, nodes=nodes, seconds=seconds)
+    run_seed = partial(one_run, nodes=nodes, seconds=seconds)
     with workers() as pool:
-        for result in pool.map(one, range(first_seed, first_seed + runs)):
+        for result in pool.map(run_seed, range(first_seed, first_seed + runs)):
             results.append(result)
             if not result["ok"]:
                 break
-            if time.perf_counter() - told_s >= _PROGRESS_S:
-                told_s = time.perf_counter()
+            if time.perf_counter() - reported_s >= _PROGRESS_S:
+                reported_s = time.perf_counter()
                 _print_progress("%d of %d runs, no violation" % (len(results), runs))
     sums = {name: round(sum(result[name] for result in results), 3) for name in _SUMS}
     present = {
@@ -213,7 +243,7 @@ def fuzz(
     expired = {name: sum(name in result["expired"] for result in results) for name in timers}
     if checks_coverage and runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
         rare += [name for name in timers if not expired[name]]
-    told = {
+    report = {
         "ok": result["ok"] and not rare,
         "runs": len(results),
         "violations": int(not result["ok"]),
@@ -225,11 +255,11 @@ def fuzz(
         **sums,
     }
     if rare:
-        told["rare"] = rare
+        report["rare"] = rare
         _print_progress("these events happened in too few runs to be tested: " + ", ".join(rare))
     if not result["ok"]:
         violation = result["violation"]
-        told |= {"seed": result["seed"], "violation": violation, "replay": violation["replay"]}
+        report |= {"seed": result["seed"], "violation": violation, "replay": violation["replay"]}
         _print_progress("broken: %(property)s, at %(at_ms).3f ms: %(facts)s" % violation)
         _print_progress("to run it again: %(replay)s" % violation)
         _print_progress(
@@ -238,7 +268,7 @@ def fuzz(
         _print_progress(
             "to get a short scenario: " + _SHRINK % (result["seed"], result["nodes"], seconds)
         )
-    return told
+    return report
 
 
 def _print_progress(text):

@@ -1,10 +1,10 @@
-"""The endurance phase of a fuzz run: a repaired cluster has to stay available, for longer than the
-firmware's longest timer.
+"""The endurance phase of a fuzz run: the cluster must stay available beyond the longest timer.
 
-Among many faults, a lost write or a node without a leader is normal. Here faults are mild and far
+During the fault phase, a failed write or a leaderless node is normal. Here faults are mild and far
 apart, so the checks can be strict: every node follows the leader, every write is committed, and
-recordings cause few Hellos. Epochs end, clocks jump, recordings flood the channel, a collector
-disappears, and one node is dead or unheard by the leader for the whole time."""
+replayed frames trigger few Hellos. Epochs end, clocks jump, replays flood the channel, a collector
+disappears, and throughout the phase one node is down or cannot reach the leader.
+"""
 
 from random import Random
 from types import SimpleNamespace
@@ -30,7 +30,7 @@ _CHANGE_MS = 100  # enough to commit a membership change
 
 
 def _proof_ages_ms(node) -> list[int]:
-    """How long ago the node has verified each of its peers."""
+    """Return the time since the node last verified each of its peers."""
     clock_ms = node.driver.codec.clock(node.clock_ms())
     return [clock_ms - peer[peers._VERIFIED_AT_MS] for peer in node.driver.peers._verified.values()]
 
@@ -40,15 +40,15 @@ def _has_given_up_collector(node) -> bool:
     return heard_ms is not None and node.clock_ms() - heard_ms >= channels._FORGOTTEN_MS
 
 
-# The timers of a minute or more in the code that the simulator runs, as the report names them.
+# Report names of the simulated firmware's timers that last a minute or more.
 TIMERS = ("epoch", "reverification", "verification", "collector", "promotion", "replacement")
 
 
 class Endurance:
-    """The endurance phase of `world`, which lasts `seconds`; 0: there is none.
+    """The endurance phase of `world`, which lasts `seconds`; 0 skips it.
 
     Attributes:
-        expired: those of TIMERS that were seen to expire.
+        expired: The TIMERS that were seen to expire.
     """
 
     def __init__(self, world, seconds: float):
@@ -57,14 +57,14 @@ class Endurance:
         self._seconds = seconds
         self._random = Random("%d/endurance" % world.seed)
         self._workload = Workload(world.nodes[1].config.new_state_machine())
-        self._one_way = ()  # (a node, the node that cannot hear it)
-        self._voters = set()  # at the last look
+        self._one_way = ()  # (source, destination) of the link that is cut
+        self._voters = set()  # as of the last poll
 
     def play(self) -> None:
-        """Play the phase, and repair everything again.
+        """Run the phase, then clear all faults again.
 
         Raises:
-            Violation: a property does not hold.
+            Violation: A property is violated.
         """
         if not self._seconds:
             return
@@ -87,7 +87,7 @@ class Endurance:
         settle(world)
 
     def _restart_all(self) -> None:
-        """Some nodes' epochs end early in this phase. The others' timers run undisturbed."""
+        """Restart all nodes, some with an epoch that ends early in this phase."""
         world = self.world
         for node_id, node in world.nodes.items():
             node.epoch_left_ms = None
@@ -98,13 +98,13 @@ class Endurance:
         self._write()
 
     def _promote_all(self) -> None:
-        """The faults before may have left few voters. The leader rejects what it cannot do."""
+        """Try to promote every node, because the fault phase may have left few voters."""
         for node_id in self.world.nodes:
             self.world.change(VOTER, node_id)
             self.world.run(_CHANGE_MS)
 
     def _show_collector(self) -> None:
-        """A collector announces itself for a moment, and never again."""
+        """Simulate a collector that announces itself briefly and then disappears."""
         world, config = self.world, self.world.nodes[1].config
         radio = SimpleNamespace(
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
@@ -116,14 +116,14 @@ class Endurance:
         )
         end_ms = world.now_ms + _COLLECTOR_MS
 
-        def hear(frame):
+        def on_frame(frame):
             if world.now_ms < end_ms:
                 world.at(world.now_us, answer, frame)
 
         def answer(frame):
             finder.on_frame(frame, len(frame), int(world.now_ms))
 
-        world.add_listener(hear)
+        world.add_listener(on_frame)
         while world.now_ms < end_ms:
             world.run_until(finder.tick(int(world.now_ms)))
 
@@ -132,8 +132,10 @@ class Endurance:
         return self.world.nodes[self.world.leader()].raft.configuration
 
     def _begin_lasting_fault(self) -> None:
-        """A voter dies and a spare node joins, or the leader cannot hear a voter. That needs three
-        voters, so that the others are still a majority."""
+        """Crash a voter and add a spare node, or cut the link from a voter to the leader.
+
+        This needs three voters, so that the others still form a majority.
+        """
         dies = self._random.random() < 0.5
         if dies:
             self.world.join(len(self.world.nodes) + 1)
@@ -163,11 +165,11 @@ class Endurance:
         if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
             return  # a new epoch needs a handshake with every peer
         if hellos > _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000:
-            facts = "recordings have caused %d Hellos within %d ms" % (hellos, _FLOOD_MS)
+            facts = "replayed frames triggered %d Hellos within %d ms" % (hellos, _FLOOD_MS)
             raise world.violation("airtime", facts)
 
     def _all_follow(self) -> bool:
-        """True if there is a leader, and every node that can hear it follows it."""
+        """Return True if there is a leader and every node that it can reach follows it."""
         leader = self.world.leader()
         return leader is not None and all(
             node.raft.leader == leader or (leader, node.id) == self._one_way
@@ -175,18 +177,22 @@ class Endurance:
         )
 
     def _write(self) -> None:
-        """Each node that has all its links writes once."""
+        """Write once from each node whose links are intact, and require every write to commit."""
         world = self.world
-        asked = [
+        proposals = [
             world.propose(node.id, self._workload.sure_command(-len(world.proposals)))
             for node in world.alive()
             if node.id not in self._one_way
         ]
-        demand(world, lambda: all(one.code is not None for one in asked), "the result of a write")
-        for one in asked:
-            if one.code != COMMITTED:
+        demand(
+            world,
+            lambda: all(proposal.code is not None for proposal in proposals),
+            "the result of a write",
+        )
+        for proposal in proposals:
+            if proposal.code != COMMITTED:
                 facts = "node %d answers a write with code %d, although the cluster is available"
-                raise world.violation("liveness", facts % (one.node, one.code))
+                raise world.violation("liveness", facts % (proposal.node, proposal.code))
 
     def _note_timers(self) -> None:
         nodes = self.world.alive()

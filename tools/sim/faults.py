@@ -1,8 +1,9 @@
-"""The faults of one run of the simulator. They follow from its seed.
+"""Random fault injection for one simulator run, determined by its seed.
 
-Each run first chooses which kinds of faults it has, then how strong each is. So runs differ in
-kind, not only in detail (swarm testing). At the end everything is repaired, and the cluster must
-get a leader and equal stores."""
+Each run first chooses its kinds of faults, then the strength of each, so runs differ in kind and
+not only in detail (swarm testing). At the end all faults are cleared, and the cluster must elect a
+leader and converge.
+"""
 
 from functools import partial
 from random import Random
@@ -23,30 +24,40 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.sim.workload import Workload
 
-LIVENESS_MS = 10_000  # 33 of the longest election timeouts
-_KIND = "kind_"  # the names of methods that are kinds of faults begin with this
+LIVENESS_MS = 10_000  # 33 times the longest election timeout
+_KIND = "kind_"  # prefix of the methods that define a kind of fault
 _SHARE = 0.5  # of the runs that have a given kind of fault
 _SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
 _JUMP_MAX_MS = 1500
 _SILENT_US = 400_000  # after this time, a leader knows that a node is silent
 _TEST_US = 500_000  # longer than a lease and an election together
-_DEPOSED_US = 1_000_000  # a leader that nobody hears may go on for this time
+_DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
 _ELECTION_US = 600_000  # longer than an election takes
 _POLL_US = 2000
-_LEASE_US = 150_000  # about as long as a lease lasts
+_LEASE_US = 150_000  # approximate duration of a leader lease
 _TESTS = 8
-_AT_ONCE = (1, 1, 1, 2, 3, 20)  # how many changes an app makes without waiting
+_BURST_SIZES = (1, 1, 1, 2, 3, 20)  # burst sizes: writes that an app makes without waiting
 _HOUR_MS = 3_600_000
 _HELD_MS = 100
-_RECENT_FRAMES = 200  # how many frames are sent in some seconds
-_LATE_FRAMES = 40  # how many frames in a row may come late
-_LAST_VALUES = 1 << 24  # values from here on were never used before
+_RECENT_FRAMES = 200  # roughly the frames sent in a few seconds
+_LATE_FRAMES = 40  # the most consecutive frames that are delivered late
+_LAST_VALUES = 1 << 24  # values from here up are unused by the fault phase
 
 
 class RandomFaults:
-    """The faults of `world`, for `seconds` from now on. `kinds`: their names. `only`: names of
-    kinds with commas between them, or "": then the seed chooses. Raises ValueError if there is no
-    such kind."""
+    """The random faults of one run.
+
+    Args:
+        world: The World in which the faults are scheduled.
+        seconds: How long they last from now, in virtual time.
+        only: Comma-separated kinds of faults, or "" to let the seed choose.
+
+    Attributes:
+        kinds: The names of the chosen kinds.
+
+    Raises:
+        ValueError: `only` names an unknown kind.
+    """
 
     def __init__(self, world, seconds, only=""):
         self.world = world
@@ -56,21 +67,21 @@ class RandomFaults:
         self._end_us = world.now_us + int(seconds * 1_000_000)
         self._value = 0
         self._heal_us = 0
-        self._quiet_until_us = 0  # until then, there are no random writes
+        self._quiet_until_us = 0  # no random writes until this time
         self.kinds = []
-        sure = only.split(",") if only else ["replays", "jams", "successions"]
+        required = only.split(",") if only else ["replays", "jams", "successions"]
         kinds = [name.removeprefix(_KIND) for name in vars(RandomFaults) if name.startswith(_KIND)]
-        if not set(sure) <= set(kinds):
-            raise ValueError("there are only these faults: " + ",".join(kinds))
+        if not set(required) <= set(kinds):
+            raise ValueError("unknown kind of fault; choose from: " + ",".join(kinds))
         for name in kinds:
-            # Both numbers are used up for every kind, so that leaving one out changes no other.
+            # Draw both numbers for every kind, so that omitting one kind does not affect others.
             exists, strength = random.random() < _SHARES.get(name, _SHARE), random.random()
-            if name in sure or exists and not only:
+            if name in required or exists and not only:
                 self.kinds.append(name)
                 getattr(self, _KIND + name)(strength)
         self._repair_ms = random.uniform(100, 3000)
         self._every(self._repair_ms, self._repair)
-        self._every(random.uniform(20, 1000), self._ask)
+        self._every(random.uniform(20, 1000), self._write_on_any_node)
         self._every(random.uniform(20, 1000), self._read)
         world.links("faults: " + (", ".join(self.kinds) or "none"))
 
@@ -95,64 +106,65 @@ class RandomFaults:
         self._every(4000 - 3500 * strength, self._replace_leader)
 
     def kind_crashes(self, strength):
-        self._every(5000 - 4500 * strength, self.world.crash, self._someone)
+        self._every(5000 - 4500 * strength, self.world.crash, self._victim)
 
     def kind_power_cuts(self, strength):
         for node_id in self._ids:
             if self.random.random() < 0.7:
                 self.world.tear(node_id)
         writes = partial(self.random.randint, 1, 3)
-        self._every(4000 - 3500 * strength, self.world.crash_in_write, self._someone, writes)
+        self._every(4000 - 3500 * strength, self.world.crash_in_write, self._victim, writes)
 
     def kind_blackouts(self, strength):
         self._every(15_000 - 10_000 * strength, self._crash_all)
 
     def kind_slow_flash(self, strength):
-        """Some flash writes take up to 3 s, as sectors must be erased. Frames that arrive meanwhile
-        wait, and are then all handled before the next write."""
+        """Slow down flash writes, some by up to 3 s as for sector erases.
+
+        Frames that arrive meanwhile are queued, and are all handled before the next write.
+        """
         for node_id in self._ids:
             write_us = self.random.randrange(int(1000 + 60_000 * strength))
             stall_us = int(50_000 * 60 ** self.random.random())
             self.world.slow(node_id, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000)
 
     def kind_replays(self, strength):
-        """In every run, an attacker without the secret plays back frames, also after everything
-        else is repaired. And frames come late, also to nodes that were out of reach when they were
-        sent."""
+        """Replay frames, as an attacker without the secret can. Part of every run.
+
+        Replays continue after all other faults are cleared. Frames are also delivered late, even to
+        nodes that were unreachable when the frames were sent.
+        """
         self._play_back(200 - 180 * strength)
-        self._every(3000 - 2700 * strength, self._deliver_late, self._anyone)
+        self._every(3000 - 2700 * strength, self._deliver_late, self._any_node)
 
     def kind_jams(self, strength):
-        """In every run, the attacker holds back frames from nodes, and plays them back later:
-        after moments, after seconds, and after an hour."""
-        self._every(3000 - 2700 * strength, self._hold_back, self._anyone)
+        """Intercept frames and deliver them up to an hour later. Part of every run."""
+        self._every(3000 - 2700 * strength, self._hold_back, self._any_node)
         self._later(self.random.randrange(self._end_us - self.world.now_us), self._pass_an_hour)
 
     def kind_transfers(self, strength):
-        self._every(1000 - 900 * strength, self.world.transfer, self._anyone)
+        self._every(1000 - 900 * strength, self.world.transfer, self._any_node)
 
     def kind_successions(self, strength):
-        """In every run, the leader changes while apps write, and while nobody hears it."""
-        self._every(5000 - 4000 * strength, self._hand_over)
-        self._every(10_000 - 8000 * strength, self._restart_unheard)
+        """Change the leader while apps write and while it is unreachable. Part of every run."""
+        self._every(5000 - 4000 * strength, self._transfer_leadership)
+        self._every(10_000 - 8000 * strength, self._restart_and_silence)
 
     def kind_changes(self, strength):
-        """Admin requests to remove, promote and demote members. The leader brings them back by
-        itself."""
+        """Remove, promote and demote members by admin request. The leader restores them itself."""
         role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
-        self._every(3000 - 2500 * strength, self.world.change, role, self._anyone)
+        self._every(3000 - 2500 * strength, self.world.change, role, self._any_node)
 
     def kind_programs(self, strength):
-        """Clients give the nodes new apps."""
+        """Deploy new apps."""
         self._every(5000 - 4000 * strength, self.world.app, partial(self.random.randrange, 4))
 
     def kind_wipes(self, strength):
-        """The flash of nodes is erased, but never that of a majority of the voters."""
+        """Erase the flash of nodes, but never of a majority of the voters."""
         self._every(8000 - 6000 * strength, self._wipe)
 
     def kind_pauses(self, strength):
-        """A node's processor stops for a while, as during a garbage collection or a flash
-        erase."""
+        """Stall a node's processor, as a garbage collection or a flash erase does."""
         self._longest_pause_ms = 20 + 600 * strength
         self._every(1000 - 900 * strength, self._pause)
 
@@ -161,12 +173,12 @@ class RandomFaults:
             self.world.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
 
     def kind_clients(self, strength):
-        """Clients make changes, and repeat those that got no answer, through any node."""
+        """Run clients that write, and retry unanswered writes through any node."""
         for _ in range(1 + int(3 * strength)):
             self.world.client(self.random.randrange(50, 1000))
 
     def kind_noise(self, strength):
-        """Frames from outside the cluster, and damaged frames."""
+        """Inject foreign and corrupted frames."""
         self._every(100 - 90 * strength, self._bad_frame)
 
     def kind_radio(self, strength):
@@ -174,9 +186,9 @@ class RandomFaults:
         world = self.world
         world.radio()
         for node_id in self._ids:
-            world.place(node_id, *self._somewhere())
+            world.place(node_id, *self._random_position())
         if self.random.random() < 0.3:
-            # Two nodes that do not sense each other; all others hear both.
+            # Hidden terminals: two nodes cannot sense each other, but all others receive both.
             for node_id, x in zip(self._ids, (0, 180), strict=False):
                 world.place(node_id, x, 0)
             for node_id in self._ids[2:]:
@@ -185,35 +197,34 @@ class RandomFaults:
             ms = partial(self.random.randint, 10, 2000)
             self._every(5000 - 4000 * strength, self.world.jam, ms)
         if self.random.random() < 0.5:
-            self._every(5000 - 4000 * strength, self._carry)
+            self._every(5000 - 4000 * strength, self._move_node)
 
     def kind_clock_jumps(self, strength):
-        """Clocks jump forward or stand still, as in light sleep. Then nobody reads by lease."""
+        """Advance or stop clocks, as light sleep does. Such runs make no lease reads."""
         self._every(5000 - 4000 * strength, partial(jump_clock, self.world, self.random))
 
     def kind_floods(self, strength):
-        """The attacker plays back hundreds of frames a second to all nodes."""
+        """Replay hundreds of frames per second to all nodes."""
         play = partial(flood, self.world, self.random, 500, 50 + 450 * strength)
         self._every(8000, play)
 
     def kind_one_way_links(self, strength):
-        """One node cannot hear another, until the end of the run."""
+        """Cut one direction of one link for the rest of the run."""
         if len(self._ids) > 1:
-            # Other faults heal all links now and then.
+            # Repeat the cut, because other faults occasionally heal all links.
             self._every(
                 500 - 400 * strength, partial(self.world.cut, *self.random.sample(self._ids, 2))
             )
 
     def kind_epochs(self, strength):
-        """Nodes boot shortly before their epoch ends."""
+        """Make nodes boot shortly before their epoch ends."""
         for node_id in self._ids:
             self.world.age(node_id, self.random.randrange(100, int(8000 - 6000 * strength)))
 
-    # How faults happen again and again.
+    # Scheduling and implementation of the faults.
 
     def _every(self, mean_ms, action, *draws):
-        """Call `action` again and again, at random times, `mean_ms` apart on average. The functions
-        `draws` give its arguments."""
+        """Call `action` at random intervals with mean `mean_ms`; `draws` produce its arguments."""
         due_us = self.world.now_us + int(1000 * self.random.expovariate(1 / mean_ms)) + 1
         if due_us < self._end_us:
             self.world.at(due_us, self._recur, (mean_ms, action, draws))
@@ -223,18 +234,18 @@ class RandomFaults:
         action(*[draw() for draw in draws])
         self._every(mean_ms, action, *draws)
 
-    def _anyone(self):
+    def _any_node(self):
         return self.random.choice(self._ids)
 
-    def _someone(self):
-        """A node; more often the leader, as its failure does the most harm."""
+    def _victim(self):
+        """Pick a node, with a bias towards the leader, whose failure does the most harm."""
         leader = self.world.leader()
         if leader is not None and self.random.random() < 0.4:
             return leader
-        return self._anyone()
+        return self._any_node()
 
     def _cut(self):
-        a, b = self._someone(), self._anyone()
+        a, b = self._victim(), self._any_node()
         if self.random.random() < 0.5:
             a, b = b, a
         if a != b:
@@ -242,8 +253,7 @@ class RandomFaults:
             self._later(self.random.randrange(2 * self._heal_us), self.world.mend, a, b)
 
     def _replace_leader(self):
-        """Cut off the leader a little later, when all entries of its log are committed. Another
-        node becomes leader, and the old one does not know."""
+        """Isolate the leader once its log is fully committed, so that it is replaced unawares."""
         self._quiet_until_us = self.world.now_us + _LEASE_US + _ELECTION_US
         self._later(_LEASE_US, self._isolate)
 
@@ -268,13 +278,13 @@ class RandomFaults:
         for node_id in self._ids:
             self.random.choice(groups).append(node_id)
         if self.random.random() < 0.25:
-            bridge = self._anyone()
+            bridge = self._any_node()
             for group in groups:
                 if bridge not in group:
                     group.append(bridge)
         if self.random.random() < 0.2:
-            # A star: all nodes hear only one, which may lack entries.
-            hub = self._anyone()
+            # Star topology: every node reaches only the hub, which may lack entries.
+            hub = self._any_node()
             groups = [[hub, node_id] for node_id in self._ids if node_id != hub]
         leader = self.world.leader()
         self.world.partition([group for group in groups if group])
@@ -284,19 +294,19 @@ class RandomFaults:
 
     def _heal(self):
         self.world.heal()
-        self._deliver_late(self._anyone())
+        self._deliver_late(self._any_node())
 
     def _later(self, delay_us, function, *arguments):
         self.world.at(self.world.now_us + delay_us, lambda given: function(*given), arguments)
 
-    def _somewhere(self):
+    def _random_position(self):
         side_m = self._side_m
         return round(self.random.uniform(0, side_m), 1), round(self.random.uniform(0, side_m), 1)
 
-    def _carry(self):
+    def _move_node(self):
         """Move a node, perhaps out of range."""
-        x, y = self._somewhere()
-        self.world.place(self._anyone(), 2 * x, 2 * y)
+        x, y = self._random_position()
+        self.world.place(self._any_node(), 2 * x, 2 * y)
 
     def _crash_all(self):
         for node_id in self._ids:
@@ -308,12 +318,12 @@ class RandomFaults:
             self.world.restart(self.random.choice(dead))
 
     def _play_back(self, mean_ms):
-        self.world.play_back(self.random.randrange(1 << 30), self._anyone())
+        self.world.play_back(self.random.randrange(1 << 30), self._any_node())
         delay_us = 1 + int(1000 * self.random.expovariate(1 / mean_ms))
         self._later(delay_us, self._play_back, mean_ms)
 
     def _deliver_late(self, node_id):
-        """Some of the frames that were sent to node `node_id` in the last seconds arrive now."""
+        """Redeliver some of the frames sent to node `node_id` in the last few seconds."""
         recorded = self.world.sent
         end = len(recorded)
         begin = max(0, end - self.random.randrange(1, _RECENT_FRAMES))
@@ -351,32 +361,29 @@ class RandomFaults:
             frame = random.randbytes(random.randrange(1, FRAME_MAX + 1))
         self.world.disturb(random.choice(self._ids), bytes(frame))
 
-    def _ask(self):
+    def _write_on_any_node(self):
         alive = self.world.alive()
         if alive and self.world.now_us >= self._quiet_until_us:
             self._write(self.random.choice(alive).id)
 
     def _write(self, node_id):
-        """The app of node `node_id` writes: often several changes at once, sometimes more than fit
-        into its session or the log."""
-        for _ in range(self.random.choice(_AT_ONCE)):
+        """Propose a burst of writes, sometimes more than fit in the node's session or the log."""
+        for _ in range(self.random.choice(_BURST_SIZES)):
             self._propose(node_id)
 
-    def _hand_over(self):
-        """The leader transfers leadership while its app writes. Often nobody hears it from then
-        on."""
+    def _transfer_leadership(self):
+        """Transfer leadership while the leader's app writes, then often cut its outgoing links."""
         leader = self.world.leader()
         if leader is None:
             return
         self._write(leader)
-        self.world.transfer(self._anyone())
+        self.world.transfer(self._any_node())
         self._write(leader)
         if self.random.random() < 0.5:
             self._silence(leader)
 
-    def _restart_unheard(self):
-        """All nodes restart and write at once. Nobody hears the next leader, not even its first
-        entry."""
+    def _restart_and_silence(self):
+        """Restart all nodes and write at once; silence the next leader before its first entry."""
         for node_id in self._ids:
             self.world.crash(node_id)
             self.world.restart(node_id)
@@ -387,13 +394,13 @@ class RandomFaults:
         for node in self.world.alive():
             if node.raft.role == CANDIDATE:
                 self._silence(node.id)
-                self._later(self.random.randrange(_LEASE_US), self._hand_over)
+                self._later(self.random.randrange(_LEASE_US), self._transfer_leadership)
                 return
         if self.world.now_us < until_us:
             self._later(_POLL_US // 2, self._await_candidate, until_us)
 
     def _silence(self, node_id):
-        """For a while nobody hears node `node_id`. It hears the others, and goes on writing."""
+        """Cut the node's outgoing links for a while. It still receives, and continues to write."""
         for other in self._ids:
             if other != node_id:
                 self.world.cut(node_id, other)
@@ -415,16 +422,18 @@ class RandomFaults:
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
 
     def _wipe(self):
-        """A node's power is cut, then its flash is erased. Until the leader knows that it is
-        silent, it may count on it in a change of members: so the flash is erased a little later."""
-        node_id = self._anyone()
+        """Crash a node, and erase its flash shortly afterwards.
+
+        The delay is needed because the leader may rely on the node in a membership change until it
+        notices that the node is silent.
+        """
+        node_id = self._any_node()
         self.world.crash(node_id)
         boots = self.world.nodes[node_id].boots
         self._later(_SILENT_US, self._wipe_if_dead, node_id, boots)
 
     def _wipe_if_dead(self, node_id, boots):
-        """Erase its flash, unless too few voters would be left with their data for a majority: then
-        there could never be a leader again."""
+        """Erase the node's flash, unless the intact voters could then never form a majority."""
         world = self.world
         if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
             return
@@ -435,40 +444,41 @@ class RandomFaults:
         world.wipe(node_id)
 
     def _pause(self):
-        node_id = self._someone()
+        node_id = self._victim()
         ms = round(self.random.uniform(1, self._longest_pause_ms), 3)
         self.world.stall(node_id, ms)
         if node_id == self.world.leader():
             self._test_old_leader(node_id, round(1000 * ms))
 
     def _test_old_leader(self, leader, us):
-        """For `us`, `leader` may not know that there is a new leader. Meanwhile others write, and
-        the old leader is asked for reads: it must not answer with old data. It gets few writes
-        itself: after one, its reads would wait (read index rule), and test nothing."""
+        """Probe for stale reads during the `us` in which `leader` may be deposed unawares.
+
+        Other nodes write while the old leader is asked for reads. It gets few writes itself: after
+        a write its reads would block (read index rule) and test nothing.
+        """
         self._quiet_until_us = self.world.now_us + us
         if self.random.random() < 0.3:
             self._propose(leader)
         for _ in range(_TESTS):
             self._later(self.random.randrange(us), self._read_at, leader)
-            self._later(self.random.randrange(us), self._ask_but, leader)
+            self._later(self.random.randrange(us), self._write_on_other_node, leader)
             self._later(self.random.randrange(us), self._deliver_late, leader)
         self._later(us - 1, self._read_at, leader)
 
-    def _ask_but(self, leader):
+    def _write_on_other_node(self, leader):
         others = [node.id for node in self.world.alive() if node.id != leader]
         if others:
             self._propose(self.random.choice(others))
 
 
 def jump_clock(world, random: Random) -> None:
-    """The clock of a random node jumps forward, or stands still."""
+    """Advance or stop the clock of a random node."""
     jump = random.choice((world.advance_clock, world.stop_clock))
     jump(random.choice(list(world.nodes)), random.randrange(50, _JUMP_MAX_MS))
 
 
 def flood(world, random: Random, ms: float, per_second: float) -> None:
-    """For the next `ms`, all nodes hear recordings of the frames that call for a handshake: Hellos,
-    and frames of clients."""
+    """For the next `ms`, replay frames that trigger a handshake: Hellos and client frames."""
     numbers = [
         n for n, frame in enumerate(world.sent) if frame[1] == HELLO or frame[4] >= FIRST_CLIENT_ID
     ]
@@ -483,8 +493,11 @@ def flood(world, random: Random, ms: float, per_second: float) -> None:
 
 
 def settle(world):
-    """Repair radio, flash and power of all nodes. Then there must be a leader, a write must
-    succeed, and all stores must become equal. Raises Violation."""
+    """Clear all faults, then require a leader, a successful write and converged stores.
+
+    Raises:
+        Violation: The cluster does not recover in time, or another property is violated.
+    """
     world.repair()
 
     def quiet():
@@ -494,7 +507,7 @@ def settle(world):
     demand(world, _committed_everywhere(world), "a write on every node")
 
     def one_app():
-        # To agree on it takes one more entry, which may not be on all nodes yet.
+        # Agreeing on the app takes one more entry, which may not be on all nodes yet.
         return len({b.driver.apps.runs for b in world.alive()}) == 1 and quiet()
 
     demand(world, one_app, "one app")
@@ -502,8 +515,7 @@ def settle(world):
 
 
 def _committed_everywhere(world):
-    """A predicate that writes through the leader until a write succeeds. True once it is applied on
-    all nodes."""
+    """Return a predicate that retries a write on the leader until all nodes have applied it."""
     workload = Workload(world.nodes[1].config.new_state_machine())
     tries = []
 
@@ -520,7 +532,11 @@ def _committed_everywhere(world):
 
 
 def demand(world, predicate, what, limit_ms=LIVENESS_MS):
-    """Let time pass until `predicate()`. Raises Violation if that takes more than `limit_ms`."""
+    """Run until `predicate()` is true.
+
+    Raises:
+        Violation: That takes more than `limit_ms`. The message names `what` as missing.
+    """
     if not world.run_until_true(predicate, limit_ms):
         nodes = "; ".join(
             "node %d term %d, %d/%d"

@@ -1,6 +1,6 @@
-"""Checks that the answers to all clients of a World fit together (host_ui.model.linearizable).
+"""Linearizability check of a World's client history, using host_ui.model.linearizable.
 
-The checks in tools.sim.checks look inside the nodes; this one sees only what clients see.
+Unlike tools.sim.checks, which inspects the nodes, this check sees only what clients see.
 """
 
 from raftnow.host_ui.client.store_text import parsed_command
@@ -8,24 +8,31 @@ from raftnow.host_ui.model.linearizable import Operation, OperationHistory, chec
 from raftnow.raft.message import COMMITTED, INDETERMINATE, REJECTED
 
 LINEARIZABILITY = "linearizability"  # the name of the property
-_STATES = 5000  # the checker gives up after so many; it finds violations much earlier
+_STATES = 5000  # search budget; violations are found long before it is spent
 
 
 def history_of(world):
-    """The History of all changes and reads in `world` so far."""
-    told = OperationHistory()
+    """Return the OperationHistory of all writes and reads in `world` so far."""
+    history = OperationHistory()
     for proposal in world.proposals:
-        spelled = parsed_command(proposal.command)
-        if spelled is not None:
-            told.operations.append(_change(proposal, *spelled))
-    told.operations += [_read(reading) for reading in world.readings if reading.code == COMMITTED]
-    return told
+        parsed = parsed_command(proposal.command)
+        if parsed is not None:
+            history.operations.append(_change(proposal, *parsed))
+    history.operations += [
+        _read(reading) for reading in world.readings if reading.code == COMMITTED
+    ]
+    return history
 
 
 def check_linearizability(world):
-    """Check that there is an order of all changes and reads that explains every answer. Raises
-    Violation if there is none. Returns the number of keys for which there were too many possible
-    orders to decide it."""
+    """Check that some order of all writes and reads explains every result.
+
+    Returns:
+        The number of keys left undecided because the search budget was spent.
+
+    Raises:
+        Violation: The history is not linearizable.
+    """
     verdict = check(history_of(world), _STATES)
     if verdict.violations:
         raise world.violation(LINEARIZABILITY, "\n".join(verdict.lines()))

@@ -1,4 +1,4 @@
-"""Which links between stations are cut, and how many frames the others lose."""
+"""Link faults between stations: cuts, partitions and frame loss."""
 
 from collections import Counter
 from random import Random
@@ -14,20 +14,19 @@ def check_probability(p: float):
 class Links:
     """The links between stations; `src` and `dst` are MACs.
 
-    A change affects only frames that a radio is given later, not those that wait or are on the air.
+    A change affects only frames submitted later, not those already queued or in flight.
     """
 
     def __init__(self, rng: Random):
         self.rng = rng
-        self.lost = Counter()  # frames that a receiver did not get, by reason
+        self.lost = Counter()  # missed deliveries, by reason
         self._loss_of_all = 0.0
-        self._loss = {}  # (src, dst) -> probability, for links that have their own
+        self._loss = {}  # (src, dst) -> probability, overriding _loss_of_all
         self._cuts = set()  # (src, dst)
         self._groups = {}  # MAC -> frozenset of group numbers
 
     def set_loss(self, p: float, src: bytes | None = None, dst: bytes | None = None):
-        """Lose each frame with probability `p` (0..1) on the link from `src` to `dst`; without
-        them, on every link."""
+        """Set the loss probability `p` (0..1) from `src` to `dst`, or by default on every link."""
         check_probability(p)
         if src is None:
             self._loss_of_all = p
@@ -47,9 +46,9 @@ class Links:
         self._cuts.discard((src, dst))
 
     def partition(self, groups: list[list[bytes]]):
-        """Split the stations: two hear each other when they share a group.
+        """Partition the stations: two can communicate only if they share a group.
 
-        A station may be in several groups. Stations that are in no group form one more.
+        A station may be in several groups. Unlisted stations form one additional group.
         """
         self._groups = {}
         for number, group in enumerate(groups):
@@ -57,7 +56,7 @@ class Links:
                 self._groups[mac] = self._groups.get(mac, frozenset()) | {number}
 
     def _passes(self, src, dst):
-        """True if a frame gets through on this link. Counts lost frames by reason."""
+        """Return True if a frame gets through on this link; otherwise count the loss."""
         if (src, dst) in self._cuts or not self._share_a_group(src, dst):
             self.lost["cut"] += 1
             return False

@@ -1,4 +1,4 @@
-"""A home in memory: a router, and a broker that keeps what MQTT 5 has it keep for one client."""
+"""An in-memory Wi-Fi router, and an MQTT 5 broker with the session state of one client."""
 
 from struct import pack, unpack_from
 
@@ -13,7 +13,7 @@ _KEEP_ALIVE_TIMEOUT = 0x8D
 
 
 def is_legal_topic(topic: str) -> bool:
-    """Mosquitto's rule for PUBLISH: no wildcards, control characters or Unicode noncharacters."""
+    """Apply Mosquitto's rule for PUBLISH: no wildcards, control characters or noncharacters."""
     for code in map(ord, topic):
         if code < 0x20 or 0x7F <= code <= 0x9F or 0xFDD0 <= code <= 0xFDEF:
             return False
@@ -23,16 +23,20 @@ def is_legal_topic(topic: str) -> bool:
 
 
 class MemoryRouter:
-    """The Wi-Fi of one node, and its way into the home. `broker`: the MemoryBroker that is there;
-    `clock()`: ms. Whoever looks for the router does not hear the cluster meanwhile."""
+    """The Wi-Fi interface of one node. While it scans, the node receives no cluster frames.
+
+    Args:
+        broker: The MemoryBroker behind the router.
+        clock: Returns the time in ms.
+    """
 
     def __init__(self, broker, clock):
         self.broker = broker
         self.tries = 0
         self.channel = 1
         self._clock = clock
-        self._since_ms = None  # when it began to look for the router
-        self._joined = 0  # the channel on which it is in the network
+        self._since_ms = None  # when the scan for the router began
+        self._joined = 0  # the channel on which it is associated; 0: none
 
     def tune(self, channel):
         if self._since_ms is None:
@@ -40,7 +44,7 @@ class MemoryRouter:
         return self.channel == channel
 
     def listens(self):
-        """The channel on which it hears others now, 0: none."""
+        """Return the channel on which the node currently receives, or 0 for none."""
         if self._since_ms is None:
             return self.channel
         broker = self.broker
@@ -75,21 +79,27 @@ class MemoryRouter:
 
 
 class MemoryBroker:
-    """`kept`: {topic: text} that is retained; `reason`: why it lets nobody in, 0: it does;
-    `rejection`: why the router does not; `clock()`: ms."""
+    """An MQTT 5 broker that serves one client at a time.
+
+    Attributes:
+        clock: Returns the time in ms.
+        kept: The retained messages, {topic: payload}.
+        reason: The CONNACK reason code; 0 accepts connections.
+        rejection: The reason for which the router rejects stations; 0 accepts them.
+    """
 
     def __init__(self, clock):
         self.clock = clock
-        self.disconnects = []  # the reason of each connection that it ended for a client's fault
+        self.disconnects = []  # reason code of each disconnect caused by a client error
         self.has_router = True
         self.channel = 1
         self.rejection = 0
         self.reason = 0
         self.kept = {}
-        self.said = []  # (topic, text), in order
-        self.most_at_once = 0  # bytes that a node has sent without a ping behind them
+        self.said = []  # published (topic, payload), in order
+        self.most_at_once = 0  # the most bytes that a node has sent without a following ping
         self.connection = None
-        self._asked = []  # (number, topic, text) that nobody has acknowledged
+        self._unacked = []  # unacknowledged (packet id, topic, payload)
         self._number = 0
 
     def _connection(self) -> "_Stream":
@@ -97,22 +107,22 @@ class MemoryBroker:
         return self.connection
 
     def publish_to_client(self, topic, text):
-        """Somebody says `text` there, at most once."""
+        """Publish `text` to the client with QoS 0 (at most once)."""
         self._connection().deliver(0, 0, topic, text)
 
     def want(self, topic, text):
-        """The same, at least once."""
+        """Publish `text` to the client with QoS 1 (at least once)."""
         self._number += 1
-        self._asked.append((self._number, topic, text))
+        self._unacked.append((self._number, topic, text))
         if self.connection is not None:
-            self.connection.deliver(2, *self._asked[-1])
+            self.connection.deliver(2, *self._unacked[-1])
 
     def unacknowledged(self) -> int:
-        return len(self._asked)
+        return len(self._unacked)
 
     def in_hand(self):
-        """How many changes the node has read, and has not acknowledged."""
-        return len(self._asked) - self._connection().count_unread(b"/set")
+        """Return the number of writes that the node has read but not yet acknowledged."""
+        return len(self._unacked) - self._connection().count_unread(b"/set")
 
     def disconnect(self, reason: int) -> None:
         self.disconnects.append(reason)
@@ -132,8 +142,8 @@ class MemoryBroker:
             self.connection.send_packet(0xE0, bytes([_TAKEN_OVER]))
         self.connection = stream
         stream.send_packet(0x20, b"\0\0\0")
-        for asked in self._asked:
-            stream.deliver(2, *asked)
+        for message in self._unacked:
+            stream.deliver(2, *message)
 
     def handle_packet(self, stream, kind, body):
         stream.sent_ms = self.clock()
@@ -146,7 +156,7 @@ class MemoryBroker:
             stream.send_packet(0xD0, b"")
         elif kind == 0x40:
             number = unpack_from(">H", body)[0]
-            self._asked = [asked for asked in self._asked if asked[0] != number]
+            self._unacked = [message for message in self._unacked if message[0] != number]
         elif kind & 0xF0 == 0x30:
             size = unpack_from(">H", body)[0]
             topic, text = str(body[2 : 2 + size], "utf-8"), str(body[3 + size :], "utf-8")
@@ -171,7 +181,7 @@ class _Stream:
         self.is_stalled = False  # the broker reads nothing, and the socket's buffer is full
         self._to_node = b""
         self._to_broker = b""
-        self._unpinged = 0  # bytes that a chip's Wi-Fi may have to keep
+        self._unpinged = 0  # bytes that the Wi-Fi stack may still have to buffer
 
     def send_packet(self, kind, body):
         size = len(body)
@@ -195,7 +205,7 @@ class _Stream:
         return self._to_node.count(part)
 
     def read(self):
-        """Packets come in pieces, and many at once."""
+        """Return the next bytes of the stream, regardless of packet boundaries."""
         self._broker.check_keep_alive(self)
         data, self._to_node = self._to_node[:507], self._to_node[507:]
         return data

@@ -1,8 +1,9 @@
-"""A flash chip in memory, with the interface of `esp32.Partition`. As on a chip, writing can only
-clear bits, until the sector is erased. A littlefs can be mounted on it.
+"""An in-memory flash chip with the interface of `esp32.Partition`, which can hold a littlefs.
 
-A power cut comes in the middle of a write or erase, the `cut_at`th from now on: it is done in part,
-FlashPowerCut is raised, and from then on nothing changes any more.
+As on a real chip, a write can only clear bits until the sector is erased.
+
+Set `cut_at` to n to cut the power during the n-th write or erase from now. That operation is partly
+done and raises FlashPowerCut, and nothing changes until `power_on` is called.
 """
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
@@ -10,7 +11,7 @@ if TYPE_CHECKING:
     from typing import Protocol
 
     class OperationLog(Protocol):
-        """Gets each operation: (address, the data to write, or None to erase the sector)."""
+        """A sink for operations: (address, the data to write or None for a sector erase)."""
 
         def append(self, operation: tuple) -> object: ...
 
@@ -25,11 +26,20 @@ class FlashPowerCut(Exception):
 
 
 class MemoryFlash:
-    """`image` (a bytearray) is what the chip holds. `rng` (a tools.sim.rng.Rng) chooses what a
-    power cut leaves. `bad`: sectors that cannot be erased. `unreadable`: sectors that cannot be
-    read. `log`: None, or a list that gets each operation: (address, bytes; None: an erase). `weak`:
-    {address: bits} that a power cut has left between 0 and 1: each read may show them differently,
-    until they are written or erased completely.
+    """A flash chip with fault injection.
+
+    Args:
+        sectors: The size in sectors, if no `image` is given.
+        rng: A tools.sim.rng.Rng that chooses the effect of a power cut.
+        image: The initial contents, a bytearray.
+
+    Attributes:
+        image: The chip's contents.
+        bad: Sectors that cannot be erased.
+        unreadable: Sectors that cannot be read.
+        log: None, or an OperationLog that receives every operation.
+        weak: {address: bits} that a power cut left between 0 and 1. They read randomly until they
+            are fully written or erased.
     """
 
     def __init__(self, sectors=8, rng=None, image=None):
@@ -99,7 +109,7 @@ class MemoryFlash:
 
 
 def do(image, operation, weak=None):
-    """Do an operation on `image` completely."""
+    """Apply an operation to `image` in full."""
     at, data = operation
     if weak:
         _settle(weak, at, data)
@@ -113,7 +123,7 @@ def do(image, operation, weak=None):
 
 
 def _number(data):
-    """`data` as one number: to combine it byte by byte would take most of a campaign's time."""
+    """Return `data` as one integer: bytewise operations would dominate a campaign's run time."""
     return int.from_bytes(data, "little")
 
 
@@ -128,29 +138,31 @@ def _settle(weak, at, data):
 
 
 def do_partly(image, operation, rng, weak):
-    """Do an operation during which the power is cut. At random, it does nothing, all of it, a part,
-    random bits, or all but a few bits, which are `weak` then. A chip writes one burst after
-    another; in which order it erases is not known."""
+    """Apply an operation that is interrupted by a power cut.
+
+    The effect is chosen at random: nothing, everything, a part, random bits, or all but a few bits,
+    which become `weak`. A chip writes bursts in order; its erase order is unknown.
+    """
     at, data = operation
-    how = rng.below(5)
-    if how == 1:
+    effect = rng.below(5)
+    if effect == 1:
         do(image, operation, weak)
-    elif how == 4:
+    elif effect == 4:
         _do_nearly(image, operation, rng, weak)
-    elif how and data is None:
-        _erase_partly(image, at, how, rng)
-    elif how:
+    elif effect and data is None:
+        _erase_partly(image, at, effect, rng)
+    elif effect:
         done = rng.below(len(data))
-        if how == 3:
+        if effect == 3:
             done -= done % BURST
         do(image, (at, data[:done]), weak)
-        if how == 3:
+        if effect == 3:
             for i in range(done, min(done + BURST, len(data))):
                 image[at + i] &= data[i] | rng.below(256)
 
 
-def _erase_partly(image, at, how, rng):
-    if how == 2:
+def _erase_partly(image, at, effect, rng):
+    if effect == 2:
         first = at + rng.below(SECTOR)
         last = first + rng.below(at + SECTOR - first + 1)
         image[first:last] = ERASED[: last - first]
@@ -166,7 +178,7 @@ def _do_nearly(image, operation, rng, weak):
     old = bytes(image[at : at + size])
     do(image, operation, weak)
     for _ in range(1 + rng.below(3)):
-        # Choose the first bytes more often, as others depend on them.
+        # Favour the first bytes, because the rest depends on them.
         i = rng.below(min(size, rng.pick((32, SECTOR))))
         changed = old[i] ^ image[at + i]
         image[at + i] |= changed

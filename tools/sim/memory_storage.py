@@ -1,4 +1,4 @@
-"""A journal's storage, files and an identity in memory. A power cut loses what is not synced."""
+"""In-memory journal storage, files and identity. A power cut loses unsynced data."""
 
 import errno
 import io
@@ -7,7 +7,7 @@ from raftnow.firmware.storage.base import JournalStorage
 
 
 class MemoryStorage(JournalStorage):
-    """A storage for the journal. `image` is what remains after a power cut."""
+    """Journal storage in memory. `image` is what survives a power cut."""
 
     def __init__(self, image=b""):
         super().__init__()
@@ -75,7 +75,7 @@ class MemoryStorage(JournalStorage):
 
 
 class MemoryFiles:
-    """Instead of `firmware.storage.files.Files`, with space for `free_kb` KB."""
+    """A fake `firmware.storage.files.Files` with a capacity of `free_kb` KB."""
 
     def __init__(self, free_kb=1000):
         self._free_kb = free_kb
@@ -105,7 +105,7 @@ class MemoryFiles:
 
 
 class _New:
-    """A file that is being written: it has its contents as soon as it is closed."""
+    """A file open for writing. Its contents become visible when it is closed."""
 
     def __init__(self, contents, name):
         self._contents = contents
@@ -124,7 +124,7 @@ class _New:
 
 
 class MemoryNumbers:
-    """Instead of `firmware.storage.nvs.NvsIntegers`."""
+    """A fake `firmware.storage.nvs.NvsIntegers`."""
 
     def __init__(self):
         self._numbers = {}
@@ -138,7 +138,7 @@ class MemoryNumbers:
 
 
 class MemoryIdentity:
-    """Instead of `firmware.membership.identity.ChipIdentity`."""
+    """A fake `firmware.membership.identity.ChipIdentity`."""
 
     def __init__(self, chip, joined=False):
         self.chip = chip

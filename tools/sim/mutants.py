@@ -27,14 +27,20 @@ _FILE = re.compile(r"^((?:%s)/.+)\n" % "|".join(FOLDERS), re.MULTILINE)
 
 
 class CatalogueError(Exception):
-    """A mutant does not fit the core as it is now, or the catalogue has an error. Names the
-    line."""
+    """A catalogue is malformed, or a mutant no longer applies. The message names the line."""
 
 
 @dataclass
 class Mutant:
-    """A broken core. `changes`: (file, old lines, new lines), in order. `location`: its file and
-    line in the catalogue."""
+    """A patch that introduces a known bug.
+
+    Attributes:
+        name: A description of the bug, unique within the catalogue.
+        location: Its file and line in the catalogue.
+        source: Where the bug was seen.
+        killers: The tests that must detect it.
+        changes: (file, old lines, new lines), in order.
+    """
 
     name: str
     location: str
@@ -43,8 +49,11 @@ class Mutant:
     changes: list[tuple[str, str, str]]
 
     def texts(self) -> dict[str, str]:
-        """{file: its changed text}. Raises CatalogueError if the old lines are not in the file
-        exactly once."""
+        """Return {file: patched source}.
+
+        Raises:
+            CatalogueError: The old lines do not occur exactly once in the file.
+        """
         texts = {}
         for file, old, new in self.changes:
             text = texts.get(file) or (ROOT / file).read_text()
@@ -57,8 +66,7 @@ class Mutant:
 
 
 class MutatedSources(importlib.abc.Loader, importlib.abc.MetaPathFinder):
-    """An import hook for `sys.meta_path` that loads `texts`, {"raft/core.py": source}, instead of
-    those files."""
+    """A `sys.meta_path` hook that imports from `texts`, {"raft/core.py": source}, not from disk."""
 
     def __init__(self, texts: dict[str, str]):
         self._texts = {"raftnow/" + file: text for file, text in texts.items()}

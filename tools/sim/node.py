@@ -1,7 +1,6 @@
-"""A simulated node: the real driver, journal and core, with a radio and a flash in memory.
+"""A simulated node: the real driver, journal and core, with an in-memory radio and flash.
 
-A power cut leaves only `storage.image`: the driver, the received frames and the core's memory are
-lost.
+Only the flash survives a power cut: the driver, the receive buffer and the core's state are lost.
 """
 
 from binascii import crc32
@@ -23,21 +22,20 @@ from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, Memory
 from raftnow.tools.sim.timing import STEP_MS, partition_of
 
 RXBUF_BYTES = 4096  # what firmware.radio.espnow asks ESP-NOW for
-RXBUF_OVERHEAD = 13  # bytes that a frame takes in that buffer beside its payload
+RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
 FREE_HEAP = 100_000  # bytes that the node reports as free
 _DRIFT = 1_000_000
 
 
 class PowerCut(Exception):
-    """The power is cut in the middle of a flash write. It passes through the driver, and ends
-    it."""
+    """A power cut during a flash write. It propagates through the driver and terminates it."""
 
 
 class SimulatedStorage(MemoryStorage):
-    """The flash of `node`. A power cut loses what `sync` has not finished.
+    """The flash of `node`. A power cut loses whatever `sync` has not finished.
 
-    Each sync takes `write_us`, and with probability `stall` another `stall_us`, as if a sector was
-    erased. Meanwhile the node does nothing else.
+    Each sync blocks the node for `write_us`, and with probability `stall` for another `stall_us`,
+    as if a sector were erased.
     """
 
     def __init__(self, node):
@@ -46,16 +44,16 @@ class SimulatedStorage(MemoryStorage):
 
     def sync(self):
         # If the power is cut, raw flash keeps what was programmed until then.
-        self._cut_if_told(self._node.tears and len(self._pending))
+        self._cut_if_due(self._node.tears and len(self._pending))
         super().sync()
         self._take_time()
 
     def finish(self):
-        self._cut_if_told(0)
+        self._cut_if_due(0)
         super().finish()
         self._take_time()
 
-    def _cut_if_told(self, torn_max):
+    def _cut_if_due(self, torn_max):
         node = self._node
         if node.cut_at_sync:
             node.cut_at_sync -= 1
@@ -71,11 +69,17 @@ class SimulatedStorage(MemoryStorage):
 
 
 class DurableView:
-    """What the node's flash holds for certain: the node's `identity` (0: none), `term`, `vote`,
-    and the `terms` of the log entries after the snapshot, which ends at entry `base`. `writes`
-    counts the changes.
+    """The state that is known to be durable on a node's flash.
 
-    It is updated after each sync, so that no check has to read the image.
+    It is updated after each sync, so that no check has to parse the flash image.
+
+    Attributes:
+        identity: The node's identity, or 0 for none.
+        term: The durable term.
+        vote: The durable vote.
+        base: The last index covered by the snapshot.
+        terms: The terms of the log entries after `base`.
+        writes: The number of completed journal writes.
     """
 
     def __init__(self):
@@ -102,8 +106,8 @@ class DurableView:
         del self.terms[index - self.base - 1 :]
         self.terms.append(term)
 
-    def take_over(self, index, term):
-        """A snapshot replaces all entries up to `index`."""
+    def install_snapshot(self, index, term):
+        """Replace all entries up to `index` with a snapshot."""
         if self.holds(index, term):
             del self.terms[: index - self.base]
         else:
@@ -111,15 +115,14 @@ class DurableView:
         self.base = index
 
     def holds(self, index, term):
-        """True if the entry is in the log or in the snapshot."""
+        """Return True if the entry is in the log or covered by the snapshot."""
         if index <= self.base:
             return True
         return index <= self.last_index and self.terms[index - self.base - 1] == term
 
 
 class WatchedJournal(Journal):
-    """The journal of `node`. It tells the checks when a write begins, and keeps `node.durable` up
-    to date."""
+    """A journal that notifies the checker before each write and keeps `node.durable` current."""
 
     def __init__(self, storage, node):
         super().__init__(storage)
@@ -151,7 +154,7 @@ class WatchedJournal(Journal):
 
     def snapshot(self, snapshot):
         super().snapshot(snapshot)
-        self._noted.append((self._durable.take_over, snapshot.index, snapshot.term))
+        self._noted.append((self._durable.install_snapshot, snapshot.index, snapshot.term))
 
     def sync(self):
         self._node.writes()
@@ -176,31 +179,33 @@ class WatchedJournal(Journal):
         self._noted.clear()
 
 
-def watched(state_machine, heard):
-    """`state_machine`, which now calls `heard(command)` for each command that it applies."""
+def watched(state_machine, on_apply):
+    """Patch `state_machine` to call `on_apply(command)` before each command, and return it."""
     apply = state_machine.apply
 
-    def tell_and_apply(command):
-        heard(command)
+    def notify_and_apply(command):
+        on_apply(command)
         return apply(command)
 
-    state_machine.apply = tell_and_apply
+    state_machine.apply = notify_and_apply
     return state_machine
 
 
 def codec_of(config, *station):
-    """The Codec of a station in this cluster. `station`: its id, incarnation and epoch."""
+    """Return a Codec for this cluster. `station` is the id, incarnation and epoch."""
     secrets = SecretRing(config.secret, config.secret_number)
     return Codec(cluster_hash(config.cluster), secrets, *station)
 
 
 def reader(config):
-    """A function that returns the Message in a frame (bytes), or None if the frame is not from this
-    cluster. It decodes each frame once for all receivers, which saves a third of the time of a run.
-    So its result must not be changed."""
+    """Return a function that decodes a frame to a Message, or to None if it is not valid here.
+
+    Each frame is decoded once for all receivers, which saves a third of the run time. The Message
+    is therefore shared and must not be modified.
+    """
     codec = codec_of(config, 0, 0)
 
-    @lru_cache(64)  # more frames than are ever on their way at the same time
+    @lru_cache(64)  # more frames than are ever in flight at once
     def read(frame):
         message = Message()
         is_good = codec.decode(bytearray(frame), len(frame), message) is None
@@ -210,16 +215,22 @@ def reader(config):
 
 
 def chip_of(mac):
-    """A node's chip id, as firmware.membership.identity makes it."""
+    """Return a node's chip id, computed as in firmware.membership.identity."""
     return crc32(mac) & 0x3FFFFFFF
 
 
 class SimulatedNode:
-    """A node of `world`.
+    """A node of a simulated cluster.
 
-    `joined`: it has an identity and an empty log. `drift`: how much faster its clock runs, in parts
-    per million. If the world has a Timing, the journal is the real one (RingStorage), on a
-    partition that takes time; `storage` then stays empty.
+    If the world has a Timing, the journal uses the real RingStorage on a partition whose operations
+    take time, and `storage` stays empty.
+
+    Args:
+        world: The World that runs the node.
+        config: The node's Config.
+        mac: Its MAC address.
+        drift: How much faster its clock runs, in parts per million.
+        joined: True to start as a member, with an identity and an empty log.
     """
 
     config_class = Config
@@ -245,7 +256,7 @@ class SimulatedNode:
         self.rxbuf_drops = 0
         self._ring = deque()
         self._rxbuf_bytes = 0
-        # The flash: how long a write takes, and in which one the power is cut.
+        # Flash faults: write latency, and the write during which the power is cut.
         self.write_us = 0
         self.stall = 0.0
         self.stall_us = 0
@@ -254,23 +265,23 @@ class SimulatedNode:
         # With a Timing: bytes of garbage on the heap, and the journal's partition.
         self.garbage = 0
         self._partition = None
-        # Time: how long this step has taken so far, and when the next one may and must begin.
+        # Scheduling: the duration of this step so far, and the bounds on the start of the next.
         self.elapsed_us = 0
         self.busy_until_us = 0
-        self.awake_us = 0  # until then, its loop does not sleep
+        self.awake_us = 0  # the main loop does not sleep before this time
         self.wake_us = 0
         self.timer_us = None  # the world's earliest timer for this node
-        self.calls = []  # functions that the app calls as soon as the processor is free
-        # After a boot, the epoch ends this soon; None: in 12 days.
+        self.calls = []  # app calls that are waiting for the processor
+        # Time from boot to the end of the epoch; None: the full 12 days.
         self.epoch_left_ms: float | None = None
         self.boot_epoch = 0
         self._zero_us = 0
-        self._stopped_ms = 0  # the clock shows at least this: it never goes back
+        self._stopped_ms = 0  # lower bound of the clock, which keeps it monotonic
         self._rate = _DRIFT + drift
         self._raw = b""
         self.now_us = 0  # when the present step began
-        self._paused_us = None  # when the processor stopped, if it did so since the last step
-        self._stale_us = None  # in the step after a stop: the time that the driver still has
+        self._paused_us = None  # when the processor stalled, if it did since the last step
+        self._stale_us = None  # in the step after a stall: the outdated time that the driver sees
         if joined:
             self.give_birth(self.open_storage())
             self.identity.mark_joined()
@@ -285,7 +296,7 @@ class SimulatedNode:
         journal.sync()
 
     def open_storage(self):
-        """The journal's storage, with what is on flash."""
+        """Open the journal storage on the current contents of the flash."""
         if self.world.timing is None:
             self.storage = SimulatedStorage(self)
             return self.storage
@@ -293,7 +304,7 @@ class SimulatedNode:
         return RingStorage(self._partition)
 
     def wipe(self):
-        """Erase the flash, except for the config and the mark that the node has joined."""
+        """Erase the flash, except for the config and the joined flag."""
         self.storage = MemoryStorage()
         self._partition = None
         self.durable = DurableView()
@@ -304,13 +315,13 @@ class SimulatedNode:
 
     @property
     def running(self) -> Driver:
-        """The driver of a node that has power."""
+        """The driver. The node must be powered on."""
         assert self.driver is not None, "node %d has no power" % self.id
         return self.driver
 
     @property
     def apps(self) -> AppManager:
-        """The apps of a node that has power."""
+        """The app manager. The node must be powered on."""
         assert self.running.apps is not None
         return self.running.apps
 
@@ -319,15 +330,21 @@ class SimulatedNode:
         return self.running.raft
 
     def boot(self, now_us):
-        """Switch the node on. Raises PowerCut, firmware.storage.base.JournalDamaged."""
+        """Power the node on.
+
+        Raises:
+            PowerCut: The power is cut during a flash write at startup.
+            JournalDamaged: The journal cannot be recovered.
+        """
         self.boots += 1
-        # Each node counts its own time, from a moment of its own.
+        # Each node's clock has its own random origin.
         self._zero_us = now_us + self.world.skipped_us - self.random.randrange(1_000_000)
         self._stopped_ms = 0
         self.elapsed_us = 0
         self.now_us = now_us
         if self.epoch_left_ms is not None:
-            self.shift_clock(COUNTER_LIMIT - EPOCH_MS)  # so that the clock passes 2**30 then, too
+            # So that the clock passes 2**30 as the epoch ends.
+            self.shift_clock(COUNTER_LIMIT - EPOCH_MS)
         self._ring.clear()
         self._rxbuf_bytes = 0
         checks = self.world.checks
@@ -367,16 +384,19 @@ class SimulatedNode:
         self.driver = driver
 
     def new_router(self):
-        """The router for the MQTT gateway, or None. Only the demo simulates one."""
+        """Return the router for the MQTT gateway, or None. Only the demo simulates one."""
         return None
 
     def random_below(self, n):
-        """A random number for the driver."""
+        """Return a random integer below `n`, for the driver."""
         return self.random.randrange(n)
 
     def modules(self):
-        """{name: source} of the app that came by radio, first the module with `main`; {} if
-        there is none. Raises ValueError if it cannot be read."""
+        """Return {name: source} of the deployed app, main module first, or {} if there is none.
+
+        Raises:
+            ValueError: The app cannot be read.
+        """
         found = {}
         if self.apps.runs:
             folder = AppFileSystem(load(self.files, self.apps.runs))
@@ -387,14 +407,14 @@ class SimulatedNode:
         return found
 
     def _soon(self, action, what):
-        """Call `action(id, what)` after this step: the driver itself asks for it."""
+        """Defer `action(id, what)` until after this step, because the driver itself requests it."""
         self.world.at(self.world.now_us, lambda _: action(self.id, what), None)
 
     def step(self, now_us):
-        """Run the driver once; returns when it wants to run again, in ms of its own clock.
+        """Run the driver once, and return its next deadline in ms of the node's clock.
 
-        Calls of the app that had to wait come first. They use the time that the driver read before
-        the processor stopped.
+        Queued app calls run first. They see the time that the driver read before the processor
+        stalled.
         """
         self.wake_up(now_us)
         calls, self.calls = self.calls, []
@@ -410,13 +430,13 @@ class SimulatedNode:
         return deadline_ms
 
     def wake_up(self, now_us):
-        """The processor starts to work at `now_us`."""
+        """Begin a period of processor work at `now_us`."""
         self.elapsed_us = 0
         self.now_us = now_us
         self._stale_us = None
 
     def pause(self, now_us, end_us):
-        """The processor stops until `end_us`. A time that it has read before is too old then."""
+        """Stall the processor until `end_us`, which outdates any time that it has already read."""
         self.busy_until_us = max(end_us, self.busy_until_us)  # it may still be writing to flash
         self._paused_us = now_us
 
@@ -427,32 +447,34 @@ class SimulatedNode:
         self._stale_us = self._paused_us = None
 
     def clock_ms(self):
-        """The node's clock, which goes on during flash writes in a step. After the processor has
-        stopped, it shows the old time until the next frame is read."""
+        """Return the node's time in ms, which also advances during the flash writes of a step.
+
+        After a stall, it returns the outdated time until the next frame is read.
+        """
         if self._stale_us is not None:
             return self.local_ms(self._stale_us)
         return self.local_ms(self.now_us + self.elapsed_us)
 
     def local_ms(self, now_us):
-        """Convert a time of the world to this node's clock."""
+        """Convert world time to this node's clock."""
         passed_us = now_us + self.world.skipped_us - self._zero_us
         return max(self._stopped_ms, passed_us * self._rate // (_DRIFT * 1000))
 
     def shift_clock(self, ms: float) -> None:
-        """The clock jumps forward by `ms`. If that is negative, it stands still for so long."""
+        """Move the clock forward by `ms`, or stop it for `-ms` if `ms` is negative."""
         if ms < 0:
             self._stopped_ms = self.local_ms(max(self.world.now_us, self.now_us + self.elapsed_us))
         self._zero_us -= round(ms * 1000) * _DRIFT // self._rate
 
     def world_us(self, local_ms):
-        """The time of the world at which this node's clock reaches `local_ms`."""
+        """Return the world time at which this node's clock reaches `local_ms`."""
         skipped_us = self.world.skipped_us
         return self._zero_us - skipped_us - (-local_ms * 1000 * _DRIFT // self._rate)
 
     # The driver's radio
 
     def receive(self):
-        """Read the next frame into `frame`; returns its length, 0 if there is none."""
+        """Read the next frame into `frame` and return its length, or 0 if there is none."""
         self._stale_us = None
         if not self._ring:
             return 0
@@ -466,7 +488,8 @@ class SimulatedNode:
     def _decode(self, frame, length, message):
         known = self.world.message_of(self._raw)
         if known is None:
-            return Codec.decode(self.running.codec, frame, length, message)  # which counts why
+            # To get the drop reason.
+            return Codec.decode(self.running.codec, frame, length, message)
         vars(message).update(vars(known), entries=list(known.entries))
         return None
 
@@ -475,12 +498,11 @@ class SimulatedNode:
         take(message, length, now_ms)
 
     def counts(self):
-        """The counters of firmware.radio.espnow.EspNowRadio. Most of its errors do not happen
-        here."""
+        """Return the counters of EspNowRadio. Only receive buffer overflows are simulated."""
         return 0, self.rxbuf_drops, 0, 0, 0, 0, 0
 
     def waiting_frames(self):
-        """The frames in the receive buffer, oldest first."""
+        """Return the frames in the receive buffer, oldest first."""
         return [frame for frame, _ in self._ring]
 
     def writes(self):
@@ -497,7 +519,7 @@ class SimulatedNode:
         return True
 
     def enqueue_frame(self, frame, rssi):
-        """A frame arrives."""
+        """Add a frame to the receive buffer, or drop it if the buffer is full."""
         size = len(frame) + RXBUF_OVERHEAD
         if self._rxbuf_bytes + size > self.rxbuf_limit:
             self.rxbuf_drops += 1

@@ -1,4 +1,4 @@
-"""How long an ESP-NOW frame is on the air, at each rate."""
+"""The airtime of an ESP-NOW frame at each data rate."""
 
 from functools import cache
 from typing import NamedTuple
@@ -9,8 +9,7 @@ MBITS = {FAST: 6, FAR: 1, FARTHEST: 0.25}  # Mbit/s, by the rate in a node's con
 
 
 class Rate(NamedTuple):
-    """A rate of IEEE 802.11. `dbm`: the weakest signal that is received (data sheet of the
-    ESP32-C3)."""
+    """An IEEE 802.11 data rate. `dbm` is the receiver sensitivity, from the ESP32-C3 data sheet."""
 
     preamble_us: int  # including the PLCP header
     symbol_us: int
@@ -38,8 +37,8 @@ RATES = {
     54: Rate(20, 4, 22, 6, -76.6),
 }
 
-# ESP-NOW around a payload (ESP-IDF, ESP-NOW guide): MAC header 24, category 1, OUI 3, random value
-# 4, FCS 4; and 7 of a vendor element for each 250 bytes (v1 has one element).
+# ESP-NOW overhead in bytes (ESP-IDF, ESP-NOW guide): MAC header 24, category 1, OUI 3, random value
+# 4, FCS 4; plus a 7-byte vendor element header per 250 bytes (v1 has one element).
 _FRAME_BYTES = 36
 _ELEMENT_BYTES = 7
 _ELEMENT_MAX = 250
@@ -47,8 +46,7 @@ _ELEMENT_MAX = 250
 
 @cache
 def airtime_us(length: int, rate: float = 1) -> int:
-    """Microseconds on the air of one ESP-NOW frame with `length` bytes of payload. `rate`: Mbit/s,
-    a key of RATES."""
+    """Return the airtime of a frame with `length` payload bytes at `rate`, a key of RATES."""
     row = RATES[rate]
     elements = max(1, -(-length // _ELEMENT_MAX))
     bits = row.extra_bits + 8 * (_FRAME_BYTES + _ELEMENT_BYTES * elements + length)

@@ -1,4 +1,4 @@
-"""Records the frames of a simulated cluster, for the viewer."""
+"""Recording of a simulated cluster's frames, for the viewer."""
 
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.logs import ObservedLog
@@ -10,13 +10,15 @@ from raftnow.tools.sim.node import codec_of
 
 # Actions that the viewer shows in its topology view, with its names for them.
 _FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
-# Actions that are not shown as events: the frames show them, or they last for the whole run.
-_UNTOLD = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
+# Actions not listed as events: they are evident from the frames, or last for the entire run.
+_UNLISTED = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
 
 
 class Recorder:
-    """Records in `live` all frames that are sent in `world`, by nodes, clients and attackers. It
-    starts with what the nodes have on flash, and does not change the run."""
+    """A recorder of all frames sent in `world` by nodes, clients and attackers.
+
+    The recording, `live`, starts from the nodes' durable state. It does not affect the run.
+    """
 
     def __init__(self, world):
         config = next(iter(world.nodes.values())).config
@@ -37,13 +39,13 @@ class Recorder:
         self.live.take([ReceivedFrame.by(self._codec, self._world.now_us // 1000, bytes(frame))])
 
     def append(self, done):
-        """An action (time_us, line): this object is the World's transcript."""
+        """Record an action, (time_us, scenario line). This object is the World's transcript."""
         command, *words = done[1].split()
         if command in _FAULT_NAMES:
             self.note(FAULT + " ".join([_FAULT_NAMES[command], *words]))
-        elif command not in _UNTOLD:
+        elif command not in _UNLISTED:
             self.note(done[1])
 
     def note(self, text):
-        """Show a line of text among the events."""
+        """Add a line of text to the event list."""
         self.live.note(self._world.now_us // 1000, None, text)

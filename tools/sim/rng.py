@@ -1,20 +1,19 @@
-"""Random numbers and damaged data for tests: a seed gives the same on CPython and MicroPython."""
+"""Random numbers and corrupted data for tests, identical on CPython and MicroPython."""
 
 EDGES = (0, 1, 2, 3, 7, 8, 16, 127, 128, 255, 256, 1023, 1024, 65535, 1 << 29, (1 << 30) - 1)
 
 
 class Rng:
-    """The generator xorshift32 (Marsaglia, 2003): the two interpreters have none in common."""
+    """An xorshift32 generator (Marsaglia, 2003), as the two interpreters share no built-in one."""
 
     def __init__(self, seed):
-        # Similar seeds would begin with similar numbers: the multiplication and the first draws
-        # prevent that.
+        # The multiplication and the discarded draws keep similar seeds from starting alike.
         self._state = (seed * 2654435761 + 1) & 0xFFFFFFFF or 1
         for _ in range(8):
             self.bits()
 
     def bits(self):
-        """32 random bits."""
+        """Return 32 random bits."""
         x = self._state
         x ^= x << 13 & 0xFFFFFFFF
         x ^= x >> 17
@@ -35,7 +34,7 @@ class Rng:
         return bytes([self.bits() >> 12 & 0xFF for _ in range(n)])
 
     def number(self, least, most):
-        """A number from `least` to `most`. Small ones and those of EDGES are more likely."""
+        """Return an integer from `least` to `most`, biased towards small values and EDGES."""
         how = self.below(4)
         value = self.pick(EDGES) if how == 0 else self.below(10) if how < 3 else self.bits()
         if self.one_in(16):
@@ -43,8 +42,10 @@ class Rng:
         return least + (value - least) % (most - least + 1)
 
     def damaged(self, data):
-        """`data` (bytes) with one to four changes: a bit or a byte is changed, or a chunk is
-        missing, repeated or replaced."""
+        """Return `data` with one to four random mutations.
+
+        Each changes a bit or a byte, or removes, repeats or replaces a range of bytes.
+        """
         data = bytearray(data)
         for _ in range(1 + self.below(4)):
             at = self.below(len(data) + 1)

@@ -1,7 +1,7 @@
-"""Checks the safety properties of Raft: Figure 3 of the paper, and changes of the members.
+"""Raft's safety invariants: Figure 3 of the paper, and single-server membership changes.
 
-The simulator (tools.sim.checks) and the exploration (rigs.explore) both use it. It looks at a
-core after each of its steps. A committed entry is compared once, and then not again.
+The simulator (tools.sim.checks) and the state space explorer (rigs.explore) share this checker. It
+inspects a core after each step, and compares each committed entry only once.
 """
 
 from collections import Counter
@@ -16,7 +16,7 @@ _NOBODY = membership.Configuration()
 
 
 class Seen:
-    """The state of a core after its last step. `entries`: its log, from entry 1 on."""
+    """The state of a core after its last step. `entries` is its log, starting at index 1."""
 
     def __init__(self, term=0, role=FOLLOWER, commit_index=0, entries=()):
         self.term = term
@@ -27,49 +27,59 @@ class Seen:
 
 
 class SafetyChecks:
-    """What all cores have done so far. A subclass knows the nodes: it must define `broken`,
-    `holders` and `others`."""
+    """The safety checker, with the history of all cores.
+
+    A subclass provides access to the nodes by defining `broken`, `holders` and `others`.
+    """
 
     def __init__(self):
-        self.leaders = {}  # term -> number of the node
+        self.leaders = {}  # term -> leader id
         self.committed = []  # all committed entries; the first node to commit one defines it
-        self.committed_in = []  # for each of them, the term of that node at that moment
+        self.committed_in = []  # for each committed entry, the term in which it was committed
         self.entries = {}  # (index, term) -> (entry, term of the entry before it)
         self.counts = Counter()  # how often each kind of event has happened
         self._known_changes = set()  # (index, term) of configurations that were checked
 
-    def broken(self, name, what, *facts):
-        """Raise an exception: the property `name` does not hold."""
+    def broken(self, name, template, *facts):
+        """Raise an exception: property `name` is violated, as `template % facts` describes."""
         raise NotImplementedError
 
     def holders(self, index, term):
-        """The identities of the nodes that have this entry on flash."""
+        """Return the identities of the nodes that have this entry on flash."""
         raise NotImplementedError
 
     def others(self):
-        """(number, core) of all nodes that have power."""
+        """Return (id, core) for each running node."""
         raise NotImplementedError
 
     def check_step(self, node_id, raft, seen, durable_term):
-        """Check the core `raft` of node `node_id` after a step. `seen` is its state before the
-        step, and is updated. `durable_term`: the term on its flash."""
+        """Check a core after a step.
+
+        Args:
+            node_id: The node's id.
+            raft: Its core.
+            seen: Its state before the step; updated in place.
+            durable_term: The term on its flash.
+        """
         log = raft.log
         if raft.term < seen.term:
-            what = "the term of node %d fell from %d to %d"
-            self.broken("monotonicity", what, node_id, seen.term, raft.term)
+            template = "the term of node %d fell from %d to %d"
+            self.broken("monotonicity", template, node_id, seen.term, raft.term)
         if raft.commit_index < seen.commit_index:
-            what = "the commit index of node %d fell from %d to %d"
-            self.broken("monotonicity", what, node_id, seen.commit_index, raft.commit_index)
+            template = "the commit index of node %d fell from %d to %d"
+            self.broken("monotonicity", template, node_id, seen.commit_index, raft.commit_index)
         if raft.commit_index > log.last_index:
-            what = "node %d commits up to %d, its log ends at %d"
-            self.broken("state machine safety", what, node_id, raft.commit_index, log.last_index)
+            template = "node %d commits up to %d, its log ends at %d"
+            self.broken(
+                "state machine safety", template, node_id, raft.commit_index, log.last_index
+            )
         leads = raft.role == LEADER
-        leads_on = leads and seen.role == LEADER and raft.term == seen.term
+        still_leads = leads and seen.role == LEADER and raft.term == seen.term
         if raft.role == seen.role == CANDIDATE and raft.term == seen.term:
             self._stable_candidate(node_id, raft, seen)
-        self._append_only(node_id, raft, seen, leads_on)
+        self._append_only(node_id, raft, seen, still_leads)
         self._log_matching(node_id, raft, seen, durable_term)
-        if leads and not leads_on:
+        if leads and not still_leads:
             self.leads(raft.term, node_id)
             for index, term in enumerate(self.committed_in, 1):
                 if term < raft.term:
@@ -82,37 +92,45 @@ class SafetyChecks:
         seen.commit_index = raft.commit_index
 
     def leads(self, term, node_id):
-        """Node `node_id` leads `term`."""
+        """Record that node `node_id` leads `term`, and check election safety."""
         if self.leaders.setdefault(term, node_id) != node_id:
-            what = "nodes %d and %d both lead term %d"
-            self.broken("election safety", what, self.leaders[term], node_id, term)
+            template = "nodes %d and %d both lead term %d"
+            self.broken("election safety", template, self.leaders[term], node_id, term)
 
     def _stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
-        """A candidate keeps the log, and so the configuration, with which it asked for votes. This
-        fails long before election safety does, which also needs two changes of the voters."""
+        """Check that a candidate keeps the log, and so the configuration, it campaigned with.
+
+        This fails long before election safety does, whose violation also needs two voter changes.
+        """
         before = (len(seen.entries), seen.entries[-1][0] if seen.entries else 0)
         after = (raft.log.last_index, raft.log.last_term)
         if after != before:
-            what = "candidate %d campaigned with last (index, term) %s in term %d, and now has %s"
-            self.broken("stable candidate", what, node_id, before, raft.term, after)
+            template = (
+                "candidate %d campaigned with last (index, term) %s in term %d, and now has %s"
+            )
+            self.broken("stable candidate", template, node_id, before, raft.term, after)
 
-    def _append_only(self, node_id, raft, seen, leads_on):
-        """No node removes committed entries, and a leader removes no entry at all."""
+    def _append_only(self, node_id, raft, seen, still_leads):
+        """Check that no node removes a committed entry, and that a leader removes none at all."""
         log = raft.log
-        keeps = len(seen.entries) if leads_on else seen.commit_index
-        name = "leader append-only" if leads_on else "state machine safety"
+        keeps = len(seen.entries) if still_leads else seen.commit_index
+        name = "leader append-only" if still_leads else "state machine safety"
         if log.last_index < keeps:
-            what = "%s %d shortens its log from %d to %d entries, commit index %d"
+            template = "%s %d shortens its log from %d to %d entries, commit index %d"
             facts = (ROLE_NAMES[raft.role], node_id, len(seen.entries), log.last_index)
-            self.broken(name, what, *facts, raft.commit_index)
+            self.broken(name, template, *facts, raft.commit_index)
         for index in range(max(seen.commit_index, log.base_index) + 1, keeps + 1):
             if log.entry(index) != seen.entries[index - 1]:
-                what = "leader %d replaces %s at index %d by %s"
-                self.broken(name, what, node_id, seen.entries[index - 1], index, log.entry(index))
+                template = "leader %d replaces %s at index %d by %s"
+                self.broken(
+                    name, template, node_id, seen.entries[index - 1], index, log.entry(index)
+                )
 
     def _log_matching(self, node_id, raft, seen, durable_term):
-        """An index and a term determine the entry and the term before it, and so, by induction, all
-        entries before it. Entries that were committed earlier were checked then."""
+        """Check that index and term determine an entry and the preceding term.
+
+        By induction they determine the entire prefix. Committed entries were checked earlier.
+        """
         log = raft.log
         first = max(seen.commit_index, log.base_index) + 1
         held = seen.entries[first - 1 :]
@@ -122,18 +140,18 @@ class SafetyChecks:
             entry = log.entry(index)
             known = (entry, before)
             if entry[0] <= durable_term:
-                # A newer entry is not yet on flash: a power cut may remove it, and no node has
-                # heard of it.
+                # An entry of a newer term is not durable yet: a power cut may remove it, and no
+                # other node has received it.
                 known = self.entries.setdefault((index, entry[0]), known)
             if known != (entry, before):
-                what = "node %d holds %s behind term %d at index %d, elsewhere it is %s behind %d"
-                self.broken("log matching", what, node_id, entry, before, index, *known)
+                template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
+                self.broken("log matching", template, node_id, entry, before, index, *known)
             if entry[1] == CONFIGURATION and (index, entry[0]) not in self._known_changes:
                 self._known_changes.add((index, entry[0]))
                 self._one_voter_changes(node_id, raft, index, entry)
             if entry[0] > raft.term or entry[0] < before:
-                what = "node %d in term %d holds an entry of term %d behind one of %d, index %d"
-                self.broken("log matching", what, node_id, raft.term, entry[0], before, index)
+                template = "node %d in term %d holds an entry of term %d after one of %d, index %d"
+                self.broken("log matching", template, node_id, raft.term, entry[0], before, index)
             before = entry[0]
             seen.entries.append(entry)
         if seen.entries[first - 1 : first - 1 + len(held)] != held:
@@ -144,38 +162,40 @@ class SafetyChecks:
         after = membership.decode(entry[2]).voters
         changed = [who for who in before + after if (who in before) != (who in after)]
         if len(changed) > 1:
-            what = "node %d holds a configuration at index %d that changes the voters %s at once"
-            self.broken("membership", what, node_id, index, [spell(who) for who in changed])
+            template = (
+                "node %d holds a configuration at index %d that changes the voters %s at once"
+            )
+            self.broken("membership", template, node_id, index, [spell(who) for who in changed])
 
     def _complete(self, node_id, raft, index):
-        """§5.4.3: the leader `raft` has the entry at `index`, which was committed in an earlier
-        term."""
+        """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
         log, entry = raft.log, self.committed[index - 1]
         if index > log.base_index and (log.last_index < index or log.entry(index) != entry):
             held = log.entry(index) if index <= log.last_index else "nothing"
-            what = "node %d leads term %d with %s at index %d, committed in term %d was %s"
+            template = "node %d leads term %d with %s at index %d, but term %d committed %s"
             facts = (node_id, raft.term, held, index, self.committed_in[index - 1], entry)
-            self.broken("leader completeness", what, *facts)
+            self.broken("leader completeness", template, *facts)
 
     def commits(self, node_id, raft, seen, index):
-        """The core `raft` commits the entry at `index`."""
+        """Check and record that core `raft` commits the entry at `index`."""
         entry = seen.entries[index - 1]
         if index <= len(self.committed):
             if self.committed[index - 1] != entry:
-                what = "node %d commits %s at index %d, elsewhere %s is committed there"
+                template = "node %d commits %s at index %d, elsewhere %s is committed there"
                 facts = (node_id, entry, index, self.committed[index - 1])
-                self.broken("state machine safety", what, *facts)
+                self.broken("state machine safety", template, *facts)
             return
         holders = self.holders(index, entry[0])
-        # One step may commit an entry and then change the members: either majority will do.
+        # One step may commit an entry and then change the configuration, so a majority of either
+        # configuration suffices.
         for counted in (seen.configuration, raft.configuration):
             voters = [who for who in counted.voters if who in holders]
             if counted.voters and len(voters) >= counted.majority:
                 break
         else:
-            what = "node %d commits entry %d of term %d, which is on the flash of %s only"
+            template = "node %d commits entry %d of term %d, which is on the flash of %s only"
             facts = (node_id, index, entry[0], ", ".join(map(spell, holders)) or "nobody")
-            self.broken("durable majority", what, *facts)
+            self.broken("durable majority", template, *facts)
         self.committed.append(entry)
         self.committed_in.append(raft.term)
         for number, other in self.others():

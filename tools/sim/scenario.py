@@ -1,12 +1,11 @@
-"""Scenario files: commands for simulated nodes, and what they print. docs/teaching.md explains
-them.
+"""Scenario files: commands for simulated nodes, with their expected output (docs/teaching.md).
 
     scenario = Scenario(path)
     scenario.played() == scenario.text      # what the test asserts
     scenario.rewrite()                      # what `make regen` does
 
-A wrong line and a broken property both raise ScenarioError, which names file and line. `rewrite`
-then leaves the file as it is.
+An invalid line and a violated property both raise ScenarioError, which names the file and line.
+`rewrite` then leaves the file unchanged.
 """
 
 import pathlib
@@ -25,47 +24,55 @@ _DIVIDER = "----"
 
 
 class ScenarioError(ValueError):
-    """A scenario failed; the text begins with file and line."""
+    """A scenario failed. The message begins with the file and line."""
 
 
 def found(name):
-    """The file of the scenario `name`: a lesson, or else `name` is a path."""
+    """Return the path of the lesson `name`, or `name` itself as a path if there is none."""
     scenario = LESSONS_FOLDER / (name + ".txt")
     return scenario if scenario.exists() else pathlib.Path(name)
 
 
 def perform(name):
-    """Play the scenario `name`; return its frames and events, a host_ui.model.timeline.History.
-    Raises ScenarioError."""
+    """Run the scenario `name` and return its frames and events, as `Scenario.heard` does."""
     return Scenario(found(name)).heard()
 
 
 class Scenario:
-    """One file. `title`, `question` (of a lesson), `moral` and `source` come from its first
-    comment."""
+    """A scenario file.
+
+    `title`, `question` (lessons only), `moral` and `source` are parsed from its header comment.
+    """
 
     def __init__(self, path):
         self.path = pathlib.Path(path)
         self.text = read_text(self.path)
         self.title = self.text.partition("\n")[0].removeprefix("# ")
-        self.question, self.moral, self.source = map(self._said, ("Question", "Moral", "Source"))
+        self.question, self.moral, self.source = map(
+            self._header_field, ("Question", "Moral", "Source")
+        )
 
-    def _said(self, head):
-        """The text after `head` in the comment, with the indented lines below it."""
+    def _header_field(self, head):
+        """Return the header field `head`, joined with its indented continuation lines."""
         found = re.search(r"^# %s: (.+(?:\n#   .+)*)" % head, self.text, re.M)
         return re.sub(r"\n# +", " ", found[1]) if found else ""
 
     @property
     def answer(self):
-        """`Yes` or `No`: what the simulator answered to the question."""
+        """The recorded answer to the lesson's question: `Yes` or `No`."""
         found = re.search(r"^(yes|no)$", self.text, re.M)
         assert found is not None, "the scenario has no answer"
         return found[1].capitalize()
 
     def played(self, before=None):
-        """Run the scenario; return the file's text with what its commands print now.
-        `before(runner, line)` is called before each command, comment and empty line. Raises
-        ScenarioError."""
+        """Run the scenario and return the file's text with the actual output.
+
+        Args:
+            before: Called as `before(runner, line)` before each command, comment and empty line.
+
+        Raises:
+            ScenarioError: A line is invalid, or a property is violated.
+        """
         runner = ScenarioRunner()
         made, output = [], []
         expected = False
@@ -81,7 +88,7 @@ class Scenario:
                 output = []
                 expected = True
             elif line and not line.startswith("#"):
-                output += self._carried_out(runner, number, line)
+                output += self._run_line(runner, number, line)
         if output:
             raise ScenarioError(
                 "%s: the last command prints something: add a line '%s'"
@@ -90,30 +97,35 @@ class Scenario:
         return "\n".join(made) + "\n"
 
     def rewrite(self):
-        """Write what the commands print now to the file. If it raises ScenarioError, the file is
-        unchanged."""
+        """Update the expected output in the file. On ScenarioError, the file is unchanged."""
         self.path.write_text(self.played())
 
     def heard(self):
-        """Play it; return all frames that were sent, with the commands among the events. Raises
-        ScenarioError."""
+        """Run the scenario and record it.
+
+        Returns:
+            A host_ui.model.timeline.Live with all frames sent, and the commands as events.
+
+        Raises:
+            ScenarioError: A line is invalid, a property is violated, or there are no nodes.
+        """
         recorder = None
 
-        def tell(runner, line):
+        def before_line(runner, line):
             nonlocal recorder
             if recorder is None and runner.given is not None and not line.startswith("flash"):
                 recorder = Recorder(runner.world)
                 recorder.note(self.title)
             if recorder is not None and line:
-                self._tell(recorder, runner, *line.split())
+                self._note_line(recorder, runner, *line.split())
 
-        self.played(tell)
+        self.played(before_line)
         if recorder is None:
             raise ScenarioError("%s has no nodes: begin with 'nodes 5'" % self.path)
         return recorder.live
 
-    def _tell(self, recorder, runner, command, *words):
-        """Show a line of the scenario among the events."""
+    def _note_line(self, recorder, runner, command, *words):
+        """Add a scenario line to the recorded events."""
         if command == "guess":
             recorder.note(QUESTION + self.question)
         elif command == "answer":
@@ -122,7 +134,7 @@ class Scenario:
         elif command in ("#", "propose"):
             recorder.note(" ".join((command, *words)).removeprefix("# "))
 
-    def _carried_out(self, runner, number, line):
+    def _run_line(self, runner, number, line):
         try:
             return run_line(runner, line)
         except CommandError as error:
@@ -137,7 +149,7 @@ class Scenario:
 
 
 def manual() -> str:
-    """The names and titles of the lessons, then all commands, with a paragraph for each."""
+    """Return the help text: the names and titles of the lessons, then every command."""
     paths = sorted(LESSONS_FOLDER.glob("*.txt"))
     ours = ["%s: %s" % (path.stem, Scenario(path).title) for path in paths]
     commands = ["%s: %s" % (", ".join(m.forms), " ".join(m.__doc__.split())) for m in METHODS]

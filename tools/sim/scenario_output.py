@@ -1,4 +1,4 @@
-"""The commands of scenarios that print the state of the nodes, and the names of frames."""
+"""The scenario commands that print node state, and the frame names that scenarios use."""
 
 from abc import ABC, abstractmethod
 from itertools import groupby
@@ -26,7 +26,7 @@ from raftnow.tools.sim.world import World
 
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
 _LONG_LOG = 24  # entries; longer logs are printed as 1x40
-# The names of frames. Some types have several: an Append without entries is a Heartbeat.
+# Frame names. Some types have several: an Append without entries is a Heartbeat.
 _KINDS = ["AppendEntries", "Append", "Heartbeat", "Ack", "Refusal"]
 _KINDS += ["RequestPreVote", "RequestVote", "PreVote", "Vote"]
 _KINDS += [
@@ -35,7 +35,7 @@ _KINDS += [
 
 
 class SentFrame:
-    """A frame that was sent: its bytes `raw`, `src`, `dst`, `kind`, and all of it as `text`."""
+    """A transmitted frame: its `raw` bytes, `src`, `dst`, `kind`, and a description in `text`."""
 
     def __init__(self, raw, message):
         self.raw = raw
@@ -53,13 +53,13 @@ class SentFrame:
 
 
 def check_kind(word: str):
-    """Raise CommandError if there are no frames of this name."""
+    """Raise CommandError unless `word` is a frame name or `*`."""
     if word != "*" and word not in _KINDS:
         raise CommandError("there are no frames '%s'; there are %s" % (word, ", ".join(_KINDS)))
 
 
 class ScenarioOutput(ABC):
-    """The commands of a ScenarioRunner that print. Each returns lines."""
+    """The output commands of ScenarioRunner. Each returns the lines to print."""
 
     _frames: list[SentFrame]
     _proposed: list[tuple[str, list[Proposal]]]
@@ -70,17 +70,18 @@ class ScenarioOutput(ABC):
 
     @form("logs")
     def logs(self):
-        """Print the terms of the entries in each node's log; committed ones are in brackets, and
-        `s` is an entry that is only in a snapshot. `*` is the leader, `.` a follower, `?` a
-        candidate, `~` one that asks first (pre-vote), `x` a node without power: it shows what is
-        on its flash. Long logs are shown as `1x40`."""
+        """Print the entry terms of each node's log. Committed entries are in brackets, and `s` is
+        an entry compacted into a snapshot. `*` marks the leader, `.` a follower, `?` a candidate,
+        `~` a pre-candidate, and `x` a powered-off node, whose flash is shown. Long logs are
+        abbreviated as `1x40`.
+        """
         rows = [(b, *_terms(b)) for b in self.world.nodes.values()]
-        told = _runs if max(len(terms) for _, terms, _ in rows) > _LONG_LOG else _each
+        label = _runs if max(len(terms) for _, terms, _ in rows) > _LONG_LOG else _each
         lines = []
         for node, terms, commit in rows:
             glyph = _GLYPHS[node.raft.role] if node.alive else "x"
-            committed = "[%s]" % told(terms[:commit]) if commit else " "
-            line = "%d %s %s%s" % (node.id, glyph, committed, told(terms[commit:]))
+            committed = "[%s]" % label(terms[:commit]) if commit else " "
+            line = "%d %s %s%s" % (node.id, glyph, committed, label(terms[commit:]))
             lines.append(line.rstrip())
         return lines
 
@@ -102,14 +103,14 @@ class ScenarioOutput(ABC):
 
     @form("progress")
     def progress(self):
-        """Print up to which entry the leader knows each follower's log to match its own."""
+        """Print the leader's match index for each follower."""
         node_id = self.world.leader()
         if node_id is None:
-            return ["nobody leads"]
+            return ["no leader"]
         raft = self.world.nodes[node_id].raft
         lines = ["%d leads, its log ends at %d" % (node_id, raft.log.last_index)]
         for who, follower in raft.followers.items():
-            behind = ", gets frames of its own" if follower.is_behind() else ""
+            behind = ", catching up" if follower.is_behind() else ""
             lines.append("%d matches %d%s" % (who & 0xFF, follower.match_index, behind))
         return lines
 
@@ -117,12 +118,12 @@ class ScenarioOutput(ABC):
     def results(self):
         """Print the result of each proposal."""
         lines = []
-        for told, several in self._proposed:
-            codes = [asked.code for asked in several]
+        for label, several in self._proposed:
+            codes = [proposal.code for proposal in several]
             for code in sorted(set(codes), key=codes.index):
                 count = "%d of them " % codes.count(code) if len(set(codes)) > 1 else ""
-                lines.append("%s: %s%s" % (told, count, _result(code)))
-        return lines or ["nobody asked"]
+                lines.append("%s: %s%s" % (label, count, _result(code)))
+        return lines or ["no proposals"]
 
     @form("reads")
     def reads(self):
@@ -133,12 +134,13 @@ class ScenarioOutput(ABC):
             if read.code == COMMITTED:
                 text = "%s, entry %d applied" % (_listed(read.values), read.index)
             lines.append("%d: %s" % (read.node, text))
-        return lines or ["nobody read"]
+        return lines or ["no reads"]
 
     @form("members")
     def members(self):
-        """Print the members that each node's log names: voters, then learners in brackets. `3.2`
-        is the second node with number 3. `x`: the node has no power; `!`: it has not joined."""
+        """Print each node's configuration: voters, then learners in brackets. `3.2` is the second
+        incarnation of node 3. `x`: the node is powered off; `!`: it has not joined.
+        """
         return _together(
             (
                 b.id,
@@ -149,15 +151,15 @@ class ScenarioOutput(ABC):
 
     @form("store")
     def store(self):
-        """Print the store of each node that has power: the values from key 0 on; `7=1` is
-        key 7."""
+        """Print the store of each running node: the values from key 0 up; `7=1` is key 7."""
         stores = self.world.stores()
         return _together((node_id, _listed(values)) for node_id, values in stores.items())
 
     @form("frames", "frames WORDS")
     def frames(self, kinds=()):
-        """Print the frames that were sent since the last `frames`; with words, only these kinds. An
-        Append has entries, a Heartbeat has none. A Refusal is an Ack that says no."""
+        """Print the frames sent since the last `frames`, optionally only those of the given kinds.
+        An Append has entries, a Heartbeat has none. A Refusal is a negative Ack.
+        """
         for kind in kinds:
             check_kind(kind)
         counts = {}
@@ -170,14 +172,15 @@ class ScenarioOutput(ABC):
 
     @form("forget")
     def forget(self):
-        """The next `frames` prints only what is sent from now on."""
+        """Omit the frames sent so far from the next `frames`."""
         self._shown = len(self._frames)
 
     @form("check")
     def check(self):
-        """Check that every property of docs/reliability.md held so far, and that all answers to
-        clients fit together. Prints the leaders and the number of committed entries. Each scenario
-        ends with it."""
+        """Check that every property in docs/reliability.md has held so far, and that the client
+        history is linearizable. Prints the leaders and the number of committed entries. Every
+        scenario ends with this command.
+        """
         checks = self.world.checks
         check_linearizability(self.world)
         if checks.all_equal():
@@ -197,11 +200,10 @@ def _result(code):
     return "no answer yet" if code is None else RESULT_TEXTS[code]
 
 
-def _together(told):
-    """Lines such as `1 2 3: text`, from pairs (node, text): nodes with the same text share a
-    line."""
+def _together(label):
+    """Format (node, text) pairs as lines like `1 2 3: text`, grouping nodes with equal text."""
     nodes = {}
-    for node_id, text in told:
+    for node_id, text in label:
         nodes.setdefault(text, []).append(str(node_id))
     return ["%s: %s" % (" ".join(ids), text) for text, ids in nodes.items()]
 
@@ -213,8 +215,10 @@ def _spelled(configuration):
 
 
 def _terms(node) -> tuple[list[int | str], int]:
-    """(terms of the log's entries, number of committed entries). An entry that is only in a
-    snapshot is 's'. Without power: what is on the node's flash."""
+    """Return (entry terms, commit index) of the node's log, or of its flash if it is off.
+
+    A compacted entry is "s".
+    """
     if not node.alive:
         return ["s"] * node.durable.base + node.durable.terms, 0
     raft = node.raft

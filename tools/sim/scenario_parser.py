@@ -1,7 +1,7 @@
-"""Parses the lines of a scenario. Each command has one or more forms, such as `stall A TIME`.
+"""The parser for scenario lines. Each command has one or more forms, such as `stall A TIME`.
 
-Words in capitals are arguments. `A..` is one node, several, or `all`: the command then runs for
-each of them.
+Upper-case words are arguments. `A..` is one node, several nodes, or `all`; the command runs once
+for each.
 """
 
 import re
@@ -17,11 +17,11 @@ ALL, FIRST, LAST = slice(None), slice(1), slice(-1, None)  # which of several fr
 
 
 class CommandError(Exception):
-    """A line of a scenario cannot be run; the text says why."""
+    """A scenario line cannot be run. The message gives the reason."""
 
 
 class _Kind(NamedTuple):
-    """A kind of argument: its regular expression, an example, and how to read and write it."""
+    """An argument type: its regular expression, an example, its parser and its formatter."""
 
     pattern: str
     example: str
@@ -30,7 +30,7 @@ class _Kind(NamedTuple):
 
 
 def _one_of(meanings):
-    """One of the texts in {text: meaning}."""
+    """Return an enumerated argument type for {text: value}."""
     texts = {meaning: text for text, meaning in meanings.items()}
     return _Kind("|".join(meanings), next(iter(meanings)), meanings.get, texts.__getitem__)
 
@@ -40,7 +40,7 @@ def _read_ms(word):
 
 
 def milliseconds(ms: float) -> str:
-    """`ms` as a scenario writes it, exact to the microsecond: 12.5ms."""
+    """Format `ms` as a scenario time, exact to the microsecond: 12.5ms."""
     return ("%.3f" % ms).rstrip("0").rstrip(".") + "ms"
 
 
@@ -52,7 +52,7 @@ def _write_groups(groups):
     return " | ".join(" ".join(map(str, group)) for group in groups)
 
 
-_NODE = _Kind(r"\d+", "1", None, str)  # _meant() reads it, as it knows which nodes there are
+_NODE = _Kind(r"\d+", "1", None, str)  # parsed by _parse_argument(), which knows the existing nodes
 _OTHER = _NODE._replace(example="3")
 _ANY = _OTHER._replace(pattern=r"\*|\d+")
 _NUMBER = _Kind(r"-?\d+", "2", int, str)
@@ -86,7 +86,7 @@ _KINDS = {
 
 
 def form(*forms: str) -> Callable:
-    """Mark a method as a command of scenarios with these `forms`."""
+    """Mark a method as a scenario command with the syntax `forms`."""
 
     def mark(method):
         method.forms = forms
@@ -101,27 +101,41 @@ def _pattern(form):
 
 
 def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any, list]:
-    """Find the first form in `table` that fits `line`. Returns its value, and a list of argument
-    tuples: one for each node that `A..` names. Raises CommandError."""
+    """Match `line` against the forms in `table`, in order.
+
+    Args:
+        table: {form: value}.
+        line: The text to parse.
+        nodes: The existing node ids, or None before the cluster is created.
+
+    Returns:
+        The value of the first matching form, and a list of argument tuples, one for each node that
+        `A..` names.
+
+    Raises:
+        CommandError: No form matches, or the line names an unknown node.
+    """
     for form, value in table.items():
         found = _pattern(form).fullmatch(line)
         if found is not None:
             names = _CAPITALS.findall(form)
-            said = zip(names, found.groups(), strict=True)
-            return value, list(product(*[_meant(name, text, nodes) for name, text in said]))
+            arguments = zip(names, found.groups(), strict=True)
+            return value, list(
+                product(*[_parse_argument(name, text, nodes) for name, text in arguments])
+            )
     examples = [_CAPITALS.sub(lambda name: _KINDS[name[0]].example, form) for form in table]
-    raise CommandError("'%s' is not understood: say '%s'" % (line, "' or '".join(examples)))
+    raise CommandError("cannot parse '%s': write '%s'" % (line, "' or '".join(examples)))
 
 
 def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
-    """The line of a scenario with these `arguments`, in the form that has as many."""
+    """Format `arguments` as a scenario line, using the form with that many arguments."""
     form = next(form for form in forms if len(_CAPITALS.findall(form)) == len(arguments))
     given = iter(arguments)
     return _CAPITALS.sub(lambda name: _KINDS[name[0]].write(next(given)), form)
 
 
-def _meant(name, text, nodes):
-    """The values of the argument `name`, written as `text`: several if it names several nodes."""
+def _parse_argument(name, text, nodes):
+    """Parse `text` as argument `name`; return one value, or one per node if it names several."""
     if read := _KINDS[name].read:
         return [read(text)]
     if not nodes:

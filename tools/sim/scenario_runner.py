@@ -1,7 +1,7 @@
-"""Runs the commands of scenarios (docs/teaching.md).
+"""The interpreter for scenario commands (docs/teaching.md).
 
-Each method with a `form` is a command, and its docstring is its manual. Commands that change nodes
-or the radio are in tools.sim.actions, those that print are in tools.sim.scenario_output.
+Each method with a `form` is a command, and its docstring is the help text. Commands that act on
+nodes or the radio are in tools.sim.actions; output commands are in tools.sim.scenario_output.
 """
 
 import re
@@ -23,7 +23,7 @@ from raftnow.tools.sim.scenario_output import ScenarioOutput, SentFrame, check_k
 from raftnow.tools.sim.scenario_parser import ALL, LAST, CommandError, find, form
 from raftnow.tools.sim.world import World
 
-LIMIT_MS = 5000  # how long `until` waits at most
+LIMIT_MS = 5000  # default timeout of `until`
 ELECTION_LIMIT_MS = 2000
 _OF_WORLD = ("seed", "boot_spread_ms", "drift_ppm")  # settings of the World, not of its nodes
 _FLASHED = r"(?:term (\d+) )?(?:vote (\d+) )?log((?: \d+(?:x\d+)?)*)"
@@ -31,29 +31,29 @@ _CHANGES = {"set": set_command, "add": add_command, "cas": cas_command}
 
 
 def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
-    """Run one command; return the lines that it prints. Raises CommandError."""
+    """Run one command and return its output lines. Raises CommandError if the line is invalid."""
     name = line.split()[0]
     if name not in COMMANDS:
         raise CommandError(
             "unknown command '%s'; there are %s" % (name, ", ".join(sorted(COMMANDS)))
         )
     command, found = find(COMMANDS[name], line, runner.given and list(runner.given.nodes))
-    done_to = runner.world if command in vars(Actions).values() else runner
+    target = runner.world if command in vars(Actions).values() else runner
     printed = []
     for arguments in found:
         try:
-            told = command(done_to, *arguments)
+            text = command(target, *arguments)
         except (TypeError, ValueError) as error:
             raise CommandError(str(error))
-        if told is False:
+        if text is False:
             printed.append("rejected")
-        elif isinstance(told, list):
-            printed += told
+        elif isinstance(text, list):
+            printed += text
     return runner.events.take() + printed
 
 
 class _Events:
-    """What nodes did by themselves: campaign, lead, step down, lose power in a write."""
+    """A log of node events: campaigns, elections won, step-downs and power cuts in a write."""
 
     def __init__(self):
         self._lines = []
@@ -69,12 +69,12 @@ class _Events:
         self._before[node.id] = now
         if now == before:
             return
-        stands = "%d campaigns for term %d" % (node.id, now[1])
+        campaign_line = "%d campaigns for term %d" % (node.id, now[1])
         if now[0] == CANDIDATE:
-            self._lines.append(stands)
+            self._lines.append(campaign_line)
         elif now[0] == LEADER:
-            if stands in self._lines:
-                self._lines.remove(stands)
+            if campaign_line in self._lines:
+                self._lines.remove(campaign_line)
             self._lines.append("%d leads term %d" % (node.id, now[1]))
         elif before[0] == LEADER:
             self._lines.append("%d steps down" % node.id)
@@ -87,8 +87,10 @@ class _Events:
 
 @dataclass
 class _Rule:
-    """Frames of `kind` from `src` to `dst` (None: any node) do not arrive: the next `count` of
-    them, or all if `count` is None."""
+    """A filter that intercepts frames of `kind` from `src` to `dst` (None: any node).
+
+    It applies to the next `count` frames, or to all if `count` is None.
+    """
 
     keep: bool  # True: the frame can be released later; False: it is lost
     kind: str
@@ -169,10 +171,11 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("nodes N", "nodes N WORDS", "boards N", "boards N WORDS")
     def nodes(self, count, words=()):
-        """Make N nodes. They start at the first command that is not `flash`. They are members with
-        empty logs; with `blank`, they are new nodes that were never switched on. Then
-        `name=value`: a setting of a node's config, or `seed`, `boot_spread_ms` (0: all start at
-        once) or `drift_ppm` (0: all clocks run alike)."""
+        """Create N nodes, which boot at the first command other than `flash`. They are members with
+        empty logs; with `blank`, they are new nodes that have never booted. Further `name=value`
+        words set a node config option, or `seed`, `boot_spread_ms` (0: all boot at once) or
+        `drift_ppm` (0: no clock drift).
+        """
         joined = "blank" not in words[:1]
         settings = dict(_setting(word) for word in words[0 if joined else 1 :])
         given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}
@@ -190,50 +193,50 @@ class ScenarioRunner(ScenarioOutput):
         node = self._world.nodes[node_id]
         if node.boots:
             raise CommandError("node %d has started: put 'flash' right after 'nodes'" % node_id)
-        said = re.fullmatch(_FLASHED, " ".join(words))
-        if said is None:
+        match = re.fullmatch(_FLASHED, " ".join(words))
+        if match is None:
             raise CommandError("write 'flash A [term T] [vote V] log' and the terms of the entries")
         terms = []
-        for word in said[3].split():
+        for word in match[3].split():
             term, _, times = word.partition("x")
             terms += [int(term)] * int(times or 1)
         if terms != sorted(terms):
-            raise CommandError("in a log, no term is lower than the one before: sort them")
+            raise CommandError("terms in a log must not decrease: sort them")
         journal = Journal(node.open_storage())
         journal.recover()
-        vote = said[2] and identity(int(said[2]), 1)
-        journal.hard_state(max([int(said[1] or 0)] + terms), vote or 0)
+        vote = match[2] and identity(int(match[2]), 1)
+        journal.hard_state(max([int(match[1] or 0)] + terms), vote or 0)
         for index, term in enumerate(terms, 1):
             command = set_command(index % 5, 1000 * term + index)
             journal.entry(index, (term, COMMAND, command))
-            self._world.proposals.append(
-                Proposal(node_id, command, 0)
-            )  # the checks know who proposed it
+            # The linearizability check needs a proposal for every entry.
+            self._world.proposals.append(Proposal(node_id, command, 0))
         journal.sync()
 
     # Time and timers.
 
     @form("run TIME")
     def run(self, ms):
-        """Let time pass. Prints which nodes campaign, lead and step down."""
+        """Advance virtual time. Prints which nodes campaign, lead and step down."""
         self.world.run(ms)
 
     @form("until WORDS within TIME", "until WORDS")
     def until(self, words, limit_ms=LIMIT_MS):
-        """Let time pass until this is true, at most 5 s. `leader`: a node leads. `A leads`.
-        `A holds N of T`: entry N of term T is on A's flash. `A commits N`. `answered`: all
-        proposals have an answer. `equal`: all nodes with power have applied the same log. `A
-        votes`: A is a voter in all logs. `A belongs`: A is a member."""
+        """Run until the condition holds, by default for at most 5 s. `leader`: there is a leader.
+        `A leads`. `A holds N of T`: entry N of term T is on A's flash. `A commits N`. `answered`:
+        all proposals have a result. `equal`: all running nodes have applied the same log. `A
+        votes`: A is a voter in all logs. `A belongs`: A is a member.
+        """
         if not self.world.run_until_true(self._condition(words), limit_ms):
             return ["not within %d ms" % limit_ms]
 
     @form("guess")
     def guess(self):
-        """A lesson stops here, and the class guesses the answer."""
+        """Pause a lesson, so that the class can guess the answer."""
 
     @form("answer WORDS")
     def answer(self, words):
-        """Print `yes` if this is true now, else `no`. Takes the same words as `until`."""
+        """Print `yes` if the condition holds now, else `no`. Conditions are as for `until`."""
         return ["yes" if self._condition(words)() else "no"]
 
     def _condition(self, words):
@@ -242,7 +245,7 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("elect A")
     def elect(self, node_id):
-        """Let A become the leader: only its election timer runs out. Waits at most 2 s."""
+        """Make A the leader by expiring only its election timer. Waits at most 2 s."""
         chosen = self._alive(node_id)
         for node in self.world.alive():
             self.timer(node.id, 0 if node is chosen else ELECTION_LIMIT_MS)
@@ -251,12 +254,12 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("timeout A..")
     def timeout(self, node_id):
-        """The node's election timer runs out now."""
+        """Expire the node's election timer now."""
         self.timer(node_id, 0)
 
     @form("timer A.. TIME")
     def timer(self, node_id, ms):
-        """The node's election timer runs out after this time, unless something restarts it."""
+        """Set the node's election timer to expire after this time, unless it is reset."""
 
         self.world.touch(self._alive(node_id).id, lambda raft: raft.set_election_timer(int(ms)))
 
@@ -264,9 +267,9 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("propose A WORDS")
     def propose(self, node_id, words):
-        """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: the app on node A
-        changes the store. `set 2 1..9` makes nine changes, one after another, and so does
-        `set 1..9 2`."""
+        """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: write to the store from
+        the app on node A. `set 2 1..9` and `set 1..9 2` each make nine consecutive writes.
+        """
         if len(words) < 2 or words[0] not in _CHANGES:
             raise CommandError("write 'propose A set KEY VALUE', or add, or cas")
         spans = [[int(end) for end in word.split("..")] for word in words[1:]]
@@ -275,40 +278,42 @@ class ScenarioRunner(ScenarioOutput):
             _CHANGES[words[0]](*(span[0] + step * (len(span) > 1) for span in spans))
             for step in range(count)
         ]
-        told = "%d, %s" % (self._alive(node_id).id, " ".join(words))
+        text = "%d, %s" % (self._alive(node_id).id, " ".join(words))
         self._proposed.append(
-            (told, [self.world.propose(node_id, command) for command in commands])
+            (text, [self.world.propose(node_id, command) for command in commands])
         )
 
     # The radio.
 
     @form("cut A - B")
     def cut(self, a, b):
-        """A and B do not hear each other."""
+        """Cut the link between A and B in both directions."""
         self.world.cut(a, b)
         self.world.cut(b, a)
 
     @form("mend A - B")
     def mend(self, a, b):
-        """They hear each other again."""
+        """Restore the link between A and B in both directions."""
         self.world.mend(a, b)
         self.world.mend(b, a)
 
     @form("settle")
     def settle(self):
-        """Repair radio, flash and power of all nodes, and stop all clients. Then there must be a
-        leader, a write must succeed, and all stores must become equal."""
+        """Clear all radio, flash and power faults, and stop all clients. Then require a leader, a
+        successful write and converged stores.
+        """
         settle(self.world)
 
     @form("drop KIND FROM -> TO", "drop COUNT KIND FROM -> TO")
     def drop(self, *frames):
-        """`drop Ack 3 -> 1`, `drop next Ack 3 -> *`, `drop next 2 Ack * -> *`: these frames get
-        lost. `*` is any kind or any node."""
+        """`drop Ack 3 -> 1`, `drop next Ack 3 -> *`, `drop next 2 Ack * -> *`: drop the matching
+        frames. `*` matches any kind or any node.
+        """
         self._rule(False, *frames)
 
     @form("hold KIND FROM -> TO", "hold COUNT KIND FROM -> TO")
     def hold(self, *frames):
-        """Written like `drop`: these frames wait until `release`."""
+        """Hold the matching frames until `release`. The syntax is that of `drop`."""
         self._rule(True, *frames)
 
     def _rule(self, keep, *frames):
@@ -318,23 +323,24 @@ class ScenarioRunner(ScenarioOutput):
 
     @form("let pass")
     def let_pass(self):
-        """End every `drop` and `hold`. Frames that wait go on waiting."""
+        """Cancel every `drop` and `hold`. Frames already held stay held."""
         self._rules.clear()
 
     @form("release", "release WHICH")
     def release(self, which=ALL):
-        """All frames that wait arrive now; with `first` or `last`, only that one."""
+        """Deliver all held frames now, or only the `first` or `last` one."""
         self.world.run(0)
         if not self._held:
-            raise CommandError("no frame waits: 'hold' one before 'release'")
+            raise CommandError("no frame is held: 'hold' one before 'release'")
         for one in self._held[which]:
             self._held.remove(one)
             self.world.deliver(one[1], one[0].raw)
 
     @form("play back KIND FROM -> TO", "play back WHICH KIND FROM -> TO")
     def play_back(self, *frames):
-        """`play back Ack 3 -> 1`: node 1 hears the last such frame of node 3 again. `play back
-        all * * -> *`: all nodes hear all frames again."""
+        """`play back Ack 3 -> 1`: replay the last Ack from node 3 to node 1. `play back all * * ->
+        *`: replay all frames to all nodes.
+        """
         *which, kind, src, dst = frames
         check_kind(kind)
         found = [f for f in self._frames if f.fits(kind) and src in (None, f.src)]
@@ -354,8 +360,7 @@ class ScenarioRunner(ScenarioOutput):
         return node
 
     def _reached(self, sent, stations):
-        """Record a frame that a node sends, and apply `drop` and `hold`. Returns the stations that
-        it reaches now."""
+        """Record a node's frame, apply `drop` and `hold`, and return the remaining receivers."""
         nodes = self._world.by_mac
         if sent.sender.mac not in nodes:
             return stations  # a client sent it
@@ -388,7 +393,7 @@ METHODS = [
 
 
 def _commands():
-    """{command: {form: method}}. Forms with WORDS fit any line, so they come last."""
+    """Return {command: {form: method}}. Forms with WORDS match any line, so they come last."""
     commands = {}
     found = [(written, method) for method in METHODS for written in method.forms]
     for written, method in sorted(found, key=lambda one: "WORDS" in one[0]):

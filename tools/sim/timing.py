@@ -1,7 +1,7 @@
-"""How long an ESP32 takes for its work: processor, flash, garbage collection, and the sleep of its
-loop. A World uses it only if it is given a Timing; scenarios do not.
+"""The timing model of an ESP32: processor, flash, garbage collection and main loop sleep.
 
-All numbers are microseconds. docs/inside.md shows them, and where they come from.
+A World uses it only if it is given a Timing; scenarios do not. Costs are in microseconds, and
+docs/inside.md lists them with their sources.
 """
 
 from collections import namedtuple
@@ -15,29 +15,29 @@ Part = namedtuple("Part", "us what source")
 
 TABLE = {
     "reject": Part(
-        100, "a frame that is rejected before its tag is checked", "0.9 us on the host, x 100"
+        100, "a frame that is dropped before its tag is checked", "0.9 us on the host, x 100"
     ),
     "decode": Part(1520, "a frame whose tag and fields are checked", "114,000 instructions"),
     "entry": Part(40, "each log entry of a frame, read or written", "3,000 instructions"),
     "handle": Part(1060, "the core's work for a frame", "79,000 instructions"),
-    "encode": Part(1230, "a frame that is made and signed", "93,000 instructions"),
+    "encode": Part(1230, "a frame that is encoded and signed", "93,000 instructions"),
     "own": Part(650, "a command of the node's own app", "49,000 instructions"),
     "core": Part(1340, "a log entry: core, log and journal", "100,000 instructions"),
     "command": Part(280, "each command in a log entry", "21,000 instructions"),
-    "work": Part(790, "a turn of the loop with work", "60,000 instructions"),
-    "step": Part(100, "a turn of the loop without work", "8,000 instructions"),
+    "work": Part(790, "a main loop iteration with work", "60,000 instructions"),
+    "step": Part(100, "an idle main loop iteration", "8,000 instructions"),
     "vote": Part(660, "a vote, in addition", "49,000 instructions"),
-    "stand": Part(740, "a request for votes, in addition", "55,000 instructions"),
+    "stand": Part(740, "a vote request, in addition", "55,000 instructions"),
     "promise": Part(870, "a new term or vote: core and journal", "66,000 instructions"),
     "program": Part(300, "a flash write; the journal makes two at a time", "assumed: 1 ms a pair"),
     "byte": Part(2, "each byte of a flash write", "a page of 256 bytes: 0.5 ms"),
     "erase": Part(60_000, "erasing a flash sector", "45-80 ms typical"),
     "collect": Part(2500, "a garbage collection without PSRAM", "1.8-2.5 ms"),
 }
-SECTORS = 64  # flash sectors of the partition `raft` that `make flash` makes: 256 KB
-COLLECT_AFTER = 60_000  # bytes of garbage after which it is collected: the free heap of a node
-GARBAGE = 600  # bytes of garbage for each frame, about
-TICK_US = 10_000  # a loop that sleeps can wake up this often: a tick of FreeRTOS
+SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
+COLLECT_AFTER = 60_000  # bytes of garbage that trigger a collection: a node's free heap
+GARBAGE = 600  # approximate bytes of garbage per frame
+TICK_US = 10_000  # wake-up granularity of a sleeping loop: one FreeRTOS tick
 STEP_MS = 10  # firmware.node runs at least this often
 AWAKE_MS = 3  # firmware.node does not sleep if there is work to do within this time
 
@@ -47,47 +47,47 @@ LOOPS = (SPINS, SLEEPS)
 
 
 class Timing:
-    """How fast nodes are. `loop`: SPINS (it never sleeps) or SLEEPS (between two ticks)."""
+    """The timing model. `loop` is SPINS (never sleeps) or SLEEPS (until the next tick)."""
 
     def __init__(self, loop=SPINS):
         self.loop = loop
 
     def slow_down(self, node, driver):
-        """From now on, the work of `driver` takes time on `node`."""
+        """Patch `driver` so that its work consumes virtual time on `node`."""
         codec = driver.codec
         decode, encode, skips, handle = codec.decode, codec.encode, driver.can_skip, driver._handle
 
         def slow_decode(frame, length, message):
             reason = decode(frame, length, message)
             if reason in (None, "tag", "field", "body"):
-                _take(node, "decode")
-                _take(node, "entry", 0 if reason else _entries(message))
+                _charge(node, "decode")
+                _charge(node, "entry", 0 if reason else _entries(message))
             else:
-                _take(node, "reject")
-            _litter(node)
+                _charge(node, "reject")
+            _add_garbage(node)
             return reason
 
         def slow_handle(message):
             commit_index = driver.raft.commit_index
             handle(message)
-            # An ack for another node that commits nothing new takes hardly any time.
+            # An overheard ack that commits nothing new takes negligible time.
             if codec.is_relevant(node.frame) or driver.raft.commit_index > commit_index:
-                _take(node, "handle")
+                _charge(node, "handle")
 
         def slow_encode(message, buf):
-            """This time passes before the frame is sent."""
-            _take(node, "encode")
-            _take(node, "entry", _entries(message))
-            _take(node, "vote", message.type == VOTE)
-            _take(node, "stand", message.type == VOTE_REQUEST)
-            _litter(node)
+            """Charge the encoding time, which delays the transmission."""
+            _charge(node, "encode")
+            _charge(node, "entry", _entries(message))
+            _charge(node, "vote", message.type == VOTE)
+            _charge(node, "stand", message.type == VOTE_REQUEST)
+            _add_garbage(node)
             return encode(message, buf)
 
         def slow_skips(length, now_ms):
             skipped = skips(length, now_ms)
             if skipped:
-                _take(node, "reject")
-                _litter(node)
+                _charge(node, "reject")
+                _add_garbage(node)
             return skipped
 
         codec.decode, codec.encode = slow_decode, slow_encode
@@ -104,20 +104,22 @@ class Timing:
         driver._run_core = _slow(node, "work", driver._run_core)
 
     def stepped(self, node):
-        """A step ends."""
-        _take(node, "step")
+        """Charge the fixed cost of one step."""
+        _charge(node, "step")
 
     def wakes_us(self, now_us, number, awake_us=-1):
-        """When the loop of node `number` runs next, if it has work at `now_us`. It does not sleep
-        before `awake_us`."""
+        """Return when the main loop of node `number` runs next, given work at `now_us`.
+
+        The loop does not sleep before `awake_us`.
+        """
         if self.loop == SPINS or now_us <= awake_us:
             return now_us
-        phase = number * 997 % TICK_US  # nodes do not tick together
+        phase = number * 997 % TICK_US  # the nodes' ticks are not synchronized
         return now_us + (phase - now_us) % TICK_US
 
 
 def partition_of(node):
-    """The partition for the journal of `node`, with all sectors already erased."""
+    """Return a fully erased journal partition whose operations take time on `node`."""
     flash = MemoryFlash(SECTORS)
     storage = RingStorage(flash)
     storage.find()
@@ -128,7 +130,7 @@ def partition_of(node):
 
 
 class _Work:
-    """The log of a MemoryFlash: each operation takes time on `node`."""
+    """An OperationLog that charges the time of each flash operation to `node`."""
 
     def __init__(self, node):
         self._node = node
@@ -136,17 +138,17 @@ class _Work:
     def append(self, operation):
         data = operation[1]
         if data is None:
-            _take(self._node, "erase")
+            _charge(self._node, "erase")
         else:
-            _take(self._node, "program")
-            _take(self._node, "byte", len(data))
+            _charge(self._node, "program")
+            _charge(self._node, "byte", len(data))
 
 
 def _slow(node, what, function):
-    """`function`, which now takes the time of `what` in TABLE."""
+    """Wrap `function` so that each call costs the time of TABLE[what]."""
 
     def slow(*arguments):
-        _take(node, what)
+        _charge(node, what)
         return function(*arguments)
 
     return slow
@@ -156,12 +158,12 @@ def _entries(message):
     return len(message.entries) if message.type in WITH_ENTRIES else 0
 
 
-def _take(node, what, times=1):
+def _charge(node, what, times=1):
     node.elapsed_us += TABLE[what].us * times
 
 
-def _litter(node):
+def _add_garbage(node):
     node.garbage += GARBAGE
     if node.garbage >= COLLECT_AFTER:
         node.garbage = 0
-        _take(node, "collect")
+        _charge(node, "collect")

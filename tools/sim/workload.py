@@ -1,6 +1,6 @@
-"""The changes that simulated clients make.
+"""The write workload of simulated clients.
 
-Most of them have a value that no other has, so that each can be recognised where it is applied.
+Most writes carry a unique value, so that each can be recognised wherever it is applied.
 """
 
 from raftnow.raft.kvstore import (
@@ -14,14 +14,14 @@ from raftnow.raft.kvstore import (
 
 
 class Workload:
-    """Random commands for the KeyValueStore `store`. If that is small, they use few keys."""
+    """A generator of random commands for `store`. The number of keys scales with its capacity."""
 
     def __init__(self, store):
         self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * KEY_MAX_BYTES]
         self._keys += ["name %d" % n for n in range(store.bytes_max // 100)]
 
     def command(self, random, value):
-        """The next command; `value` was never used before."""
+        """Return a random command. `value` must not have been used before."""
         key = random.choice(self._keys)
         made = random.choice((value, value, value, "text %d" % value))
         kind = random.random()
@@ -42,5 +42,5 @@ class Workload:
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
     def sure_command(self, value):
-        """A command that is never rejected, whatever the store holds."""
+        """Return a command that is never rejected, whatever the store contains."""
         return delete_command("nothing %d" % value)

@@ -1,14 +1,15 @@
-"""A simulated cluster: nodes and the radio between them, in virtual time, from one seed.
+"""A simulated cluster: nodes and their radio medium in virtual time, determined by one seed.
 
     world = World(seed=7, nodes=5)
     world.run_until_true(world.leader, 5000)
-    asked = world.propose(3, set_command(2, 34))
+    proposal = world.propose(3, set_command(2, 34))
     world.run(200)
 
-The clock counts microseconds; the methods take milliseconds. An event is a frame that arrives, a
-deadline of a node, or an action of the caller or of `faults`. Events of the same microsecond
-happen in the order in which they were scheduled. Two worlds with the same seed and the same calls
-have the same `hash()`, in any process. So nothing in here may iterate over a set."""
+The clock counts microseconds; most methods take milliseconds. An event is a frame arrival, a node's
+deadline, or an action of the caller or of `faults`. Simultaneous events run in the order in which
+they were scheduled. Two worlds with the same seed and the same calls have the same `hash()` in any
+process, so the simulator must never iterate over a set.
+"""
 
 from collections import deque
 from collections.abc import Callable
@@ -32,21 +33,27 @@ from raftnow.tools.sim.timing import AWAKE_MS, SLEEPS, Timing
 CLUSTER = "simulated"
 OUTSIDER = b"\x02client"[:6]
 SECRET_HEX = "5a" * 32
-BOOT_SPREAD_MS = 200  # the first nodes are switched on within this time
-_REMEMBERED = 100_000  # frames that an attacker can play back: those of about an hour
+BOOT_SPREAD_MS = 200  # the initial nodes boot within this time
+_REMEMBERED = 100_000  # frames kept for replay attacks: about an hour's worth
 _AGAIN_US = 100  # the shortest time between two steps of a node
 
 
 class World(Actions):
-    """`nodes` nodes with ids 1..nodes, switched on within `boot_spread_ms`. The first `voters`
-    of them vote, the others join.
+    """A discrete-event simulation of one cluster.
 
-    `drift_ppm`: the largest error of a node's clock, parts per million. `settings`: more values
-    for the nodes' config. `joined`: the nodes are members with empty logs; else they are new.
-    `watcher`: its methods `changed` and `died` are called for a node. `replay`: the command that a
-    Violation names. `timing`: a `tools.sim.timing.Timing`; None: the nodes' work takes no time.
+    Every call that advances time may raise `tools.sim.checks.Violation`.
 
-    Every call that lets time pass may raise `tools.sim.checks.Violation`.
+    Args:
+        seed: Determines all random choices.
+        nodes: The number of nodes, with ids 1..nodes.
+        boot_spread_ms: The initial voters boot at random times within this interval.
+        drift_ppm: The maximum clock drift of a node, in parts per million.
+        settings: Additional config values for all nodes.
+        joined: True: the initial voters are members with empty logs. False: they are new nodes.
+        watcher: An observer with the methods `changed(node)` and `died(node, how)`.
+        replay: The command that a Violation reports for reproducing the run.
+        timing: The timing model; with None, processing takes no time.
+        voters: The number of initial voters. The remaining nodes join the cluster.
     """
 
     checks_class = Checks  # tools.demo has a world without checks
@@ -75,13 +82,13 @@ class World(Actions):
         self.events = 0
         self._listeners = []
         self.proposals = []  # every Proposal, for tools.sim.histories
-        self.readings = []  # every Reading, for tools.sim.histories
-        # None, or a list of all actions: (time_us, line of a scenario)
+        self.readings = []  # every SimulatedRead, for tools.sim.histories
+        # None, or a list that receives every action as (time_us, scenario line).
         self.transcript: list[tuple[int, str]] | None = None
         self.clients = []
         self.sent = deque(maxlen=_REMEMBERED)  # the frames of all stations, the newest last
-        self.skipped_us = 0  # by how much skip() has moved all clocks forward
-        self.held = {}  # node -> (until when its frames are held back, these frames)
+        self.skipped_us = 0  # total time by which skip() has advanced all clocks
+        self.held = {}  # node id -> (end of the interception, intercepted frames)
         self.on_frame = None  # None, or a function that is called with each frame that is sent
         self._sequence = 0
         self._queue = []
@@ -105,7 +112,7 @@ class World(Actions):
             self.join(node_id)
 
     def node_class(self, number: int) -> type[SimulatedNode]:
-        """The class of the node with this number."""
+        """Return the class to instantiate for the node with id `number`."""
         return SimulatedNode
 
     def _new_node(self, number, joined=False, **settings):
@@ -130,17 +137,17 @@ class World(Actions):
         heappush(self._queue, (time_us, self._sequence, function, argument))
 
     def run_until(self, ms: float):
-        """Let time pass until `ms` after the start."""
+        """Run until `ms` milliseconds after the start."""
         end_us = round(ms * 1000)
         self._run(end_us, lambda: False)
         self.now_us = end_us
 
     def run(self, ms: float):
-        """Let `ms` milliseconds pass."""
+        """Run for `ms` milliseconds."""
         self.run_until(self.now_ms + ms)
 
     def run_until_true(self, predicate: Callable[[], Any], limit_ms: float) -> Any:
-        """Let time pass until `predicate()` is true, at most `limit_ms`; return its last value."""
+        """Run until `predicate()` is true or `limit_ms` have passed, and return its last value."""
         self._run(self.now_us + round(limit_ms * 1000), predicate)
         return predicate()
 
@@ -154,27 +161,27 @@ class World(Actions):
     # Nodes
 
     def config_of(self, node_id):
-        """The contents of /config.json on node `node_id`, as a dict."""
+        """Return the contents of /config.json on node `node_id`, as a dict."""
         return {**self._settings, "id": node_id}
 
     def alive(self) -> list[SimulatedNode]:
-        """The nodes that have power, by id."""
+        """Return the running nodes."""
         return [node for node in self.nodes.values() if node.alive]
 
     def is_rested(self):
-        """True if no node is busy, and none has flash sectors to erase."""
+        """Return True if no node is busy or has flash sectors left to erase."""
         return not any(
             node.busy_until_us > self.now_us or node.running.journal.storage.dirty
             for node in self.alive()
         )
 
     def leader(self) -> int | None:
-        """Id of the leader of the highest term; None if there is no leader."""
+        """Return the id of the leader with the highest term, or None if there is no leader."""
         leading = [b for b in self.alive() if b.raft.role == LEADER]
         return max(leading, key=lambda b: b.raft.term).id if leading else None
 
     def stores(self) -> dict[int, Any]:
-        """{id: the node's store} of the nodes that have power."""
+        """Return {id: store contents} for the running nodes."""
         return {node.id: contents(node.running.state_machine) for node in self.alive()}
 
     def touch(self, node_id: int, change: Callable):
@@ -186,7 +193,7 @@ class World(Actions):
         self._wake(node)
 
     def _call(self, node, function):
-        """The app on the node calls `function(driver)`, as soon as the processor is free."""
+        """Call `function(driver)` as the node's app would, as soon as the processor is free."""
         if node.busy_until_us > self.now_us:
             node.calls.append(function)
             self._arm(node, node.busy_until_us)
@@ -201,29 +208,29 @@ class World(Actions):
         self.air.station(OUTSIDER)
 
     def send_from_outside(self, frame):
-        """Send a frame from a station that is not a node. Every node may hear it."""
+        """Send a frame from a station that is not a node. It can reach every node."""
         self._sent(0, frame, OUTSIDER)
 
     # Radio
 
     def deliver(self, node_id: int, frame: bytes):
-        """Let node `node_id` hear `frame` now, if it has power."""
+        """Deliver `frame` to node `node_id` now, if it is running."""
         node = self.nodes[node_id]
         if node.alive:
             self._receive(frame, [(node.mac, -70)])
 
     def links(self, text):
-        """Add `text`, a change of the radio, to the hash."""
+        """Add `text`, which describes a link change, to the hash."""
         self._note(b"links", 0, text.encode())
 
     # Events
 
     def hash(self) -> str:
-        """32 hex digits over every event so far."""
+        """Return a digest of all events so far, as 32 hex digits."""
         return self._hash.hexdigest()
 
     def violation(self, name: str, facts: str) -> Violation:
-        """The exception for a broken property, with the command that shows it again."""
+        """Return the exception for a violated property, with the command that reproduces it."""
         return Violation(name, facts, self.seed, self.now_ms, self.replay)
 
     def _note(self, kind, node_id, data):
@@ -245,7 +252,7 @@ class World(Actions):
         self._finish_step(node, node.local_ms(self.now_us))
 
     def tuned(self, node):
-        """`node` uses another channel now."""
+        """Apply the node's current channel and rate to its station."""
         self.air.station(node.mac, node.channel, on=True, rate=MBITS[node.rate])
 
     def _die(self, node, how):
@@ -257,7 +264,7 @@ class World(Actions):
             self.watcher.died(node, how)
 
     def _wake(self, node):
-        """Something has come in for `node`: let it run, now or as soon as it is free."""
+        """Run `node` to handle new input, now or as soon as it is free."""
         if node.busy_until_us > self.now_us:
             self._arm(node, node.busy_until_us)
         elif self.timing is not None and self.timing.loop == SLEEPS:
@@ -284,7 +291,7 @@ class World(Actions):
         self._finish_step(node, deadline_ms)
 
     def _fails(self, node, error):
-        """The node's driver has raised `error`."""
+        """Report an exception from the node's driver as a Violation."""
         where = error.__traceback__
         while where.tb_next:
             where = where.tb_next
@@ -304,8 +311,7 @@ class World(Actions):
         self._arm(node, max(due_us, node.busy_until_us, now_us + _AGAIN_US))
 
     def _arm(self, node, at_us):
-        """Let `node` run at `at_us`. If that moves to a later time, the old timer stays, and finds
-        out when it ends."""
+        """Schedule `node` to run at `at_us`. An earlier timer stays, and re-arms on expiry."""
         if self.timing is not None:
             at_us = self.timing.wakes_us(at_us, node.id, node.awake_us)
         node.wake_us = at_us
@@ -325,12 +331,12 @@ class World(Actions):
             self._step(node)
 
     def transmit(self, node, frame):
-        """The node sends `frame`."""
+        """Check and transmit a `frame` from `node`."""
         message = self.message_of(frame)
         if message is not None:
             self.checks.sent(node, message)
         if node.elapsed_us:
-            # It is sent when the flash write is over, unless the power is cut before.
+            # The frame is sent once the work so far is done, unless the power is cut first.
             leaves_us = self.now_us + node.elapsed_us
             self.at(leaves_us, self._leave, (node, node.boots, frame))
         else:
@@ -361,18 +367,18 @@ class World(Actions):
 
     def _on_air_due(self, due_us):
         if due_us != self._air_us:
-            return  # an earlier call has done it
+            return  # superseded by an earlier event
         self._air_us = None
-        for _, sent, heard, _ in self.air.advance(due_us):
-            if heard:
-                self._receive(sent.token, heard)
+        for _, sent, deliveries, _ in self.air.advance(due_us):
+            if deliveries:
+                self._receive(sent.token, deliveries)
         self._await_air(self.air.next_us())
 
-    def _receive(self, frame, heard):
+    def _receive(self, frame, deliveries):
         ids = bytearray()
         nodes, wake = self.by_mac, self._wake
-        for mac, rssi in heard:
-            node = nodes.get(mac)  # None: a client, which hears through add_listener()
+        for mac, rssi in deliveries:
+            node = nodes.get(mac)  # None: a client, which receives through add_listener()
             if node is not None and node.driver is not None:
                 held = self.held.get(node.id)
                 if held is not None and self.now_us < held[0]:
