@@ -97,7 +97,7 @@ def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch,
         known.name = "another"
     known.save()
     code, told = raftnow(*words.split())
-    assert why in told and "nobody leads" not in told and code == ("watch" not in words)
+    assert why in told and "down: no leader" not in told and code == ("watch" not in words)
 
 
 def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):

@@ -1,4 +1,4 @@
-"""The firmware for boards: its source files, and the bytecode that `mpy-cross` makes of them."""
+"""The firmware's source files, and their compilation to bytecode with `mpy-cross`."""
 
 import ast
 import functools
@@ -13,8 +13,7 @@ import raftnow
 
 # The folder that contains raft/, firmware/ and boot.py: a clone, or the installed package.
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-# The folder for recordings, images, and files of virtual boards. In a clone, `make clean` deletes
-# it.
+# The folder for recordings, images and virtual boards' files. In a clone, `make clean` deletes it.
 IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
@@ -26,7 +25,7 @@ _LEVEL = "-O0"
 
 
 def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
-    """{path on the board: source file} of the two files that start the firmware. They stay text."""
+    """Return {path on the board: source file} of the two boot files, which are not compiled."""
     return {
         "/boot.py": pathlib.Path(root, "boot.py"),
         "/main.py": pathlib.Path(root, "firmware", "main.py"),
@@ -34,7 +33,7 @@ def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
 
 
 def firmware_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
-    """{path on the board: source file} of all code for boards."""
+    """Return {path on the board: source file} of all board code."""
     root = pathlib.Path(root)
     files = start_files(root) | {"/raftnow/__init__.py": pathlib.Path(raftnow.__file__)}
     for folder in FOLDERS:
@@ -71,18 +70,18 @@ def runtime_imports(source: str) -> set[str]:
 
 
 def modules(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
-    """{"raftnow/raft/core.py": its .mpy bytecode} of all code for boards, except start_files()."""
+    """Compile all board code except start_files(), to {"raftnow/raft/core.py": .mpy data}."""
     sources = firmware_files(root)
     found = {
         path[1:]: compiled(path[1:], sources[path].read_bytes())
-        for path in sorted(sources.keys() - start_files(root).keys())  # always the same order
+        for path in sorted(sources.keys() - start_files(root).keys())  # deterministic order
     }
     name = "raftnow/firmware/source_hashes.py"
     return found | {name: compiled(name, b"HASHES = %r" % b"".join(source_hashes(root).values()))}
 
 
 def source_hashes(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
-    """{path on the board: four bytes of the source file's hash}."""
+    """Return {path on the board: 4-byte hash of the path and the source}."""
     return {
         path: hashlib.sha256(path.encode() + source.read_bytes()).digest()[:4]
         for path, source in firmware_files(root).items()
@@ -91,8 +90,16 @@ def source_hashes(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
 
 @functools.cache
 def compiled(name: str, source: bytes, level: str = _LEVEL) -> bytes:
-    """Compile the `source` of a module to .mpy. Tracebacks show it as `name`. Raises ValueError
-    with the compiler's message, which names the line."""
+    """Compile the `source` of a module to .mpy data.
+
+    Args:
+        name: The file name shown in tracebacks.
+        source: The module's source code.
+        level: The optimisation option of `mpy-cross`.
+
+    Raises:
+        ValueError: Compilation failed. The message is the compiler's, and names the line.
+    """
     import mpy_cross
 
     with tempfile.TemporaryDirectory() as folder:

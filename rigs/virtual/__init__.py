@@ -1,11 +1,16 @@
-"""Virtual boards, for tests. Each is a process that runs the unmodified firmware on MicroPython,
-with its flash in a file. `fakes/` replaces the modules of the chip.
+"""Virtual boards for tests.
 
-    cluster.py      a whole cluster with a collector: soak and tests use it
-    boards.py       any boards, by name; process.py is one of them, port.py its serial port
-    startup.py      runs in a board's process before MicroPython's prompt
-    image.py        makes and changes flash images; installer.py does that inside MicroPython
-    nor.py          the flash chip: an image file
-    air.py          the radio between the boards, a process of its own (air_process.py, airlink.py)
-    soak/, mqtt.py, home_assistant.py   long tests with these boards
+Each is a process that runs the unmodified firmware on MicroPython, with its flash in a file.
+
+    cluster.py      a complete cluster with a collector, for tests and the soak test
+    boards.py       a set of named boards
+    process.py      the supervisor of one board's process
+    port.py         a board's serial port
+    startup.py      a board's boot sequence, which runs before the MicroPython REPL
+    fakes/          replacements for the ESP32's built-in modules
+    heap.py         the measured growth of MicroPython's heap on a chip
+    image.py        creates and edits flash images, by running installer.py in MicroPython
+    nor.py          a NOR flash chip backed by an image file
+    air.py          the radio medium, which is a separate process (air_process.py, airlink.py)
+    soak/, mqtt.py, home_assistant.py   long-running tests on virtual boards
 """

@@ -1,7 +1,8 @@
-"""The radio between virtual boards, and its faults.
+"""Control of the radio medium between virtual boards, including fault injection.
 
-It runs in its own process (air_process.py). A call is a line of text to it, the Python literal
-(name, arguments, keywords). The answer is (result, None) or (None, error)."""
+The medium runs in its own process (air_process.py). A request is one line with the Python literal
+(name, arguments, keywords). The response is (result, None) or (None, error).
+"""
 
 import ast
 import subprocess
@@ -15,10 +16,10 @@ _END_S = 5
 
 
 class VirtualAir:
-    """Starts the process. Boards are known by their names. Raises VirtualBoardError."""
+    """A handle to the radio medium's process. Methods may raise VirtualBoardError."""
 
     def __init__(self, macs: dict[str, bytes], seed: int | None = None):
-        """`macs`: {name: address}; boards may be added later."""
+        """Start the process. `macs` is {board name: MAC}; the caller may add boards to it later."""
         self._macs = macs
         self._lock = threading.Lock()
         command = [sys.executable, "-m", "rigs.virtual.air_process"]
@@ -28,7 +29,7 @@ class VirtualAir:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            process_group=0,  # so Ctrl-C in the terminal does not end it
+            process_group=0,  # so that Ctrl-C in the terminal does not terminate it
         )
         assert self._process.stdin is not None and self._process.stdout is not None
         self._requests, self._answers = self._process.stdin, self._process.stdout
@@ -45,13 +46,13 @@ class VirtualAir:
                 print((name, args, keywords), file=self._requests, flush=True)
                 result, error = ast.literal_eval(self._answers.readline())
             except (OSError, ValueError, SyntaxError):
-                raise VirtualBoardError("the radio of the virtual boards has ended") from None
+                raise VirtualBoardError("the radio of the virtual boards has exited") from None
         if error:
             raise VirtualBoardError("the radio rejected %s: %s" % (name, error))
         return result
 
     def close(self):
-        """End the process, and all boards that it watches."""
+        """Terminate the process, which kills all boards that it watches."""
         self._requests.close()
         try:
             self._process.wait(_END_S)
@@ -61,12 +62,11 @@ class VirtualAir:
         self._answers.close()
 
     def partition(self, groups: list[list[str]]):
-        """Boards hear each other only within a group. A board may be in several groups, or in
-        none."""
+        """Deliver frames only within each group. A board may be in several groups, or in none."""
         self.call("partition", [[self._mac(name) for name in group] for group in groups])
 
     def heal(self):
-        """All boards hear each other again."""
+        """Remove the partition."""
         self.call("heal")
 
     def _mac(self, name):

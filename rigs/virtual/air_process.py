@@ -1,10 +1,10 @@
-"""The process for the radio between virtual boards, in real time.
+"""The process that simulates the radio medium between virtual boards, in real time.
 
-`python -m rigs.virtual.air_process [SEED]` opens a UDP port on this computer, prints its number,
-and then passes frames between the boards, as tools.sim.air.Air decides.
+`python -m rigs.virtual.air_process [SEED]` opens a loopback UDP port, prints its number, and then
+forwards frames between the boards according to tools.sim.air.Air.
 
-rigs/virtual/air.py controls it by lines on its standard input. When that is closed, it kills all
-boards by their process ids, and ends. So no board is left over, even if its program never pauses.
+rigs/virtual/air.py controls it through standard input. When that is closed, it kills all boards by
+process id and exits, so that no board is orphaned, even one stuck in a busy loop.
 """
 
 import ast
@@ -25,7 +25,7 @@ def now_us():
 
 
 class AirProcess:
-    """Its public methods, and those of Air, can be called from outside."""
+    """The medium's event loop. Its public methods, and those of Air, can be called remotely."""
 
     def __init__(self, rng):
         self._air = Air(rng)
@@ -37,13 +37,13 @@ class AirProcess:
         self._watched = set()
         self._input = b""
 
-    # Called from outside
+    # Remote calls
 
     def watch(self, pid):
         self._watched.add(pid)
 
     def drop(self, pid, mac):
-        """The process `pid` has ended: its station is switched off."""
+        """Stop watching the terminated process `pid`, and switch its station off."""
         self._watched.discard(pid)
         if mac in self._air.stations:
             self._air.station(mac, self._air.stations[mac].medium.channel, False)
@@ -57,10 +57,10 @@ class AirProcess:
     # The main loop
 
     def _run(self):
-        """Serve until standard input ends."""
+        """Run the event loop until standard input is closed."""
         print(self._socket.getsockname()[1], flush=True)
-        is_there = True
-        while is_there:
+        is_open = True
+        while is_open:
             due_us = self._air.next_us()
             timeout = None if due_us is None else max(0, due_us - now_us()) / 1e6
             readable, _, _ = select.select([self._socket, 0], [], [], timeout)
@@ -68,7 +68,7 @@ class AirProcess:
                 self._receive()
             self._deliver()
             if 0 in readable:
-                is_there = self._handle()
+                is_open = self._handle()
         for pid in self._watched:
             try:
                 os.kill(pid, signal.SIGKILL)
@@ -76,7 +76,7 @@ class AirProcess:
                 pass
 
     def _handle(self):
-        """Carry out the calls on standard input; False if it is closed."""
+        """Execute the requests on standard input. Return False if it is closed."""
         chunk = os.read(0, 65536)
         *lines, self._input = (self._input + chunk).split(b"\n")
         for line in lines:
@@ -90,7 +90,7 @@ class AirProcess:
         return bool(chunk)
 
     def _receive(self):
-        # Only so many at a time, so that frames that are due are sent in time.
+        # Limit the batch size, so that due frames are delivered on time.
         for _ in range(64):
             try:
                 datagram, address = self._socket.recvfrom(65536)
@@ -131,7 +131,7 @@ class AirProcess:
         try:
             self._socket.sendto(datagram, address)
         except (BlockingIOError, ConnectionError):
-            pass  # the board has just ended, or does not read
+            pass  # the board has just exited, or is not reading
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""The datagrams between a virtual board and the air process, by UDP on this computer.
+"""The loopback UDP protocol between a virtual board and the radio medium's process ("air").
 
-The board (MicroPython) and the air process (CPython) both import this file. All numbers are
-little-endian. The air process sends to the address from which it last heard a board.
+Both the board (MicroPython) and the air process (CPython) import this file. All integers are
+little-endian. The air process sends to the address of a board's last STATE datagram.
 
 | kind | from -> to | body |
 |---|---|---|
@@ -20,7 +20,7 @@ SENT = 3
 FRAME = 4
 WAKE = 5
 
-# Flags. The bits above RADIO are the number of the rate in ESP-NOW; 0 is the default.
+# Flags. The bits above RADIO hold the ESP-NOW rate constant; 0 is the default rate.
 RADIO = 1
 RATE_SHIFT = 1
 RATES = {1: 2, 2: 5.5, 3: 11, 9: 24, 10: 12, 11: 6, 12: 54, 41: 0.25, 42: 0.5}
@@ -40,7 +40,7 @@ def pack_state(mac, channel, flags):
 
 
 def unpack_state(datagram):
-    """(mac, channel, flags)."""
+    """Return (mac, channel, flags)."""
     return struct.unpack(_STATE, datagram)[1:]
 
 
@@ -49,7 +49,7 @@ def pack_send(src, serial, payload):
 
 
 def unpack_send(datagram):
-    """(src, serial); the payload is datagram[SEND_HEADER:]."""
+    """Return (src, serial). The payload is datagram[SEND_HEADER:]."""
     return struct.unpack_from(_SEND, datagram, 0)[1:]
 
 
@@ -58,7 +58,7 @@ def pack_sent(serial):
 
 
 def unpack_sent(datagram):
-    """The serial."""
+    """Return the serial number."""
     return struct.unpack(_SENT, datagram)[1]
 
 
@@ -67,5 +67,5 @@ def pack_frame(arrive_us, rssi, src, payload):
 
 
 def unpack_frame(datagram):
-    """(arrive_us, rssi, length, src); the payload is datagram[FRAME_HEADER:]."""
+    """Return (arrive_us, rssi, length, src). The payload is datagram[FRAME_HEADER:]."""
     return struct.unpack_from(_FRAME, datagram, 0)[1:]

@@ -1,4 +1,4 @@
-"""Starts, stops and restarts virtual boards.
+"""Lifecycle management of virtual boards.
 
 Each board is a MicroPython process, and the radio is another process:
 
@@ -10,9 +10,9 @@ Each board is a MicroPython process, and the radio is another process:
         boards.air.partition([["node2", "node3"], ["node4", "node5"]])
         boards.restart("node1")
 
-The files of a board are in DIRECTORY/NAME: flash.bin, rtc.bin, console.log, settings.json, and
-`port`, its serial port. A board that resets itself is started again. However this process ends, the
-air process notices it, and ends all boards.
+A board's files are in DIRECTORY/NAME: flash.bin, rtc.bin, console.log, settings.json, and `port`,
+its serial port. A board that resets itself is restarted. If this process exits for any reason, the
+air process kills all boards.
 """
 
 import json
@@ -27,9 +27,9 @@ from rigs.virtual.air import VirtualAir
 from rigs.virtual.image import VirtualBoardError
 from rigs.virtual.process import VirtualBoard
 
-# Each answer of the serial console ends with this. Programs should not print it.
+# Terminates every REPL response. Code under test should not print it.
 PROMPT = process.PROMPT.decode()
-# How often the serial ports and the watchdogs are checked, s.
+# The polling interval for serial ports and watchdogs.
 _STEP_S = 0.05
 WAIT_S = 120  # for console output; far more than a board needs on a busy host
 OPTIONS = {"program_us", "erase_us", "ticks_offset_ms", "wifi", "espnow_v2"}
@@ -37,11 +37,10 @@ OPTIONS |= {"leak_after", "torn_every", "has_eui64"}
 
 
 class VirtualBoards:
-    """The boards in one directory. close(), or the end of the `with` block, ends them all."""
+    """The virtual boards in one directory. close(), or leaving the `with` block, kills them all."""
 
     def __init__(self, directory, seed: int | None = None):
-        """`seed`: of the radio's random numbers. Raises VirtualBoardError if MicroPython is
-        missing."""
+        """Start the radio medium with `seed`. Raise VirtualBoardError if MicroPython is missing."""
         self.directory = Path(directory).resolve()
         self.directory.mkdir(parents=True, exist_ok=True)
         try:
@@ -65,7 +64,7 @@ class VirtualBoards:
         self.close()
 
     def close(self):
-        """End all processes. Images and logs stay."""
+        """Terminate all processes. Images and logs are kept."""
         with self._lock:
             if self._closing:
                 return
@@ -78,14 +77,14 @@ class VirtualBoards:
         self.air.close()
 
     def _watch(self):
-        """The thread that handles the boards' messages, resets and watchdogs."""
+        """Handle the boards' messages, resets and watchdogs. Runs in the monitor thread."""
         while not self._closing:
             with self._lock:
                 ends = [end for board in self._boards.values() for end in board.ends()]
             try:
                 select.select(ends, [], [], _STEP_S)
             except (OSError, ValueError):
-                pass  # a board was switched off between the two lines
+                pass  # a board was switched off after its files were listed
             with self._lock:
                 for board in self._boards.values() if not self._closing else ():
                     board.serve()
@@ -98,18 +97,26 @@ class VirtualBoards:
     # --- boards and their flash ---
 
     def add(self, name, config=None, mac=None, files=None, layout="raft", modules=None, **options):
-        """Add a board. If its directory has no flash image yet, make one.
+        """Add a board, creating its flash image if there is none.
 
-        `config` becomes /config.json. `files`: {path on the board: bytes, text or Path}; they
-        replace existing ones. `mac`: 6 bytes, by default 02:52:41:46:54:n. `modules`: the frozen
-        modules of its MicroPython (see flash).
+        Args:
+            name: The board's name, which is also that of its folder.
+            config: Written to /config.json.
+            mac: 6 bytes. Defaults to 02:52:41:46:54:n for the n-th board.
+            files: {path on the board: bytes, string or Path}. They replace existing files.
+            layout: The partition table of a new image, a key of image.LAYOUTS.
+            modules: The frozen modules; see `flash`.
 
-        Options: `program_us`, `erase_us`: the time for writing and erasing flash (0). `wifi`: a
-        router in reach, {"ssid", "key", "channel"}. `ticks_offset_ms`: what time.ticks_ms() shows
-        at the start (0); with 2**30 - 5000, it wraps after 5 s. `espnow_v2`: its firmware accepts
-        long frames. `leak_after`: after so many broadcasts, the radio sends no more (0: never).
-        `torn_every`: one frame in so many is read before it is complete (700; 0: never).
-        `has_eui64`: the board is an ESP32-C6 or C5.
+        Keyword Args:
+            program_us: The time to program a flash page. Default: 0.
+            erase_us: The time to erase a flash sector. Default: 0.
+            wifi: A router in range, as {"ssid", "key", "channel"}.
+            ticks_offset_ms: time.ticks_ms() at boot. Default: 0. With 2**30 - 5000, it wraps after
+                5 s.
+            espnow_v2: Whether its MicroPython accepts long frames.
+            leak_after: The radio stops sending after this many broadcasts. Default: 0, never.
+            torn_every: One frame in this many can be read while incomplete. Default: 700. 0: never.
+            has_eui64: Whether the board is an ESP32-C5 or C6.
         """
         if set(options) - OPTIONS:
             raise TypeError("unknown board option: %s" % sorted(set(options) - OPTIONS)[0])
@@ -135,12 +142,14 @@ class VirtualBoards:
         return board
 
     def flash(self, name, modules):
-        """Give a board other frozen modules, {"raftnow/raft/core.py": its .mpy}, as
-        tools.build.modules() compiles them. It uses them from its next start on."""
+        """Replace a board's frozen modules, from its next boot on.
+
+        `modules` is {"raftnow/raft/core.py": .mpy data}, as returned by tools.build.modules().
+        """
         self._board(name).modules = image.freeze(self.directory, modules) if modules else ""
 
     def image(self, name) -> Path:
-        """Path of a board's flash image; change it only while the board is off."""
+        """Return the path of a board's flash image. Change it only while the board is off."""
         return self._board(name).image
 
     def write_files(self, name, files, remove=()):
@@ -157,7 +166,7 @@ class VirtualBoards:
         return self.image(name)
 
     def mac(self, name) -> bytes:
-        """The 6 bytes of a board's Wi-Fi MAC."""
+        """Return a board's Wi-Fi MAC, 6 bytes."""
         return self._board(name).mac
 
     # --- state ---
@@ -167,42 +176,44 @@ class VirtualBoards:
         return list(self._boards)
 
     def state(self, name) -> str:
-        """ "off", "on", or "dead" if its process ended by itself."""
+        """Return "off", "on", or "dead" if the board's process exited by itself."""
         return self._board(name).state
 
     def boots(self, name) -> int:
-        """How often the board has started, including its own resets."""
+        """Return how often the board has booted, including its own resets."""
         return self._board(name).boots
 
     def level(self, name, pin) -> int:
-        """1 while the board sets this pin high, for example for its LED; else 0."""
+        """Return 1 while the board drives `pin` high, for example for its LED, and otherwise 0."""
         return self._board(name).pins.get(pin, 0)
 
     def pid(self, name) -> int | None:
-        """Process id; None if the board is off."""
+        """Return the board's process id, or None if it is off."""
         process = self._board(name).process
         return None if process is None else process.pid
 
     # --- serial port ---
 
     def log(self, name) -> Path:
-        """Path of the file with all that the board has printed."""
+        """Return the path of the board's console log."""
         return self._board(name).log
 
     def port(self, name) -> str:
-        """Path of the board's serial port, for mpremote and other programs."""
+        """Return the path of the board's serial port, for mpremote and similar tools."""
         return self._board(name).port.path
 
     def unplug(self, name):
-        """Pull the USB cable, and plug it in again: the board goes on, and has a new port."""
+        """Unplug and replug the USB cable. The board keeps running, and gets a new port."""
         with self._lock:
             board = self._board(name)
             board.port.close()
             board.plug()
 
     def type(self, name, text):
-        """Type text on the board's serial port. MicroPython's prompt reads it when main.py has
-        ended; Ctrl-C ("\\x03") ends it."""
+        """Type `text` on the board's serial port.
+
+        The REPL reads it once main.py has exited. Ctrl-C interrupts main.py.
+        """
         with self._lock:
             board = self._board(name)
             if board.process is None:
@@ -211,7 +222,7 @@ class VirtualBoards:
                 raise VirtualBoardError("%s does not read its serial input" % name)
 
     def wait_for(self, name, text, timeout_s=WAIT_S, start=0) -> str:
-        """Wait until the board has printed `text`; returns its output from byte `start` on."""
+        """Wait until the board has printed `text`, and return its output from byte `start` on."""
         log = self.log(name)
         end = time.monotonic() + timeout_s
         while True:
@@ -227,7 +238,7 @@ class VirtualBoards:
             time.sleep(0.005)
 
     def ask(self, name, line, timeout_s=WAIT_S) -> str:
-        """Type a line at MicroPython's prompt, and return what it prints."""
+        """Evaluate `line` at the REPL, and return its output."""
         start = self.log(name).stat().st_size
         self.type(name, line + "\n")
         console = self.wait_for(name, PROMPT, timeout_s, start)
@@ -246,7 +257,7 @@ class VirtualBoards:
             self.start(name)
 
     def kill(self, name):
-        """Cut the power. Everything that is not in flash is lost, also the RTC's memory."""
+        """Cut the power. Everything outside flash is lost, including RTC memory."""
         with self._lock:
             self._board(name).end()
 
@@ -257,12 +268,18 @@ class VirtualBoards:
             self.start(name)
 
     def hold(self, name, *pins):
-        """From the next start on, the buttons at these pins are pressed; without pins, none is."""
+        """Hold down the buttons at `pins`, and no others, from the next boot on."""
         self._board(name).options["held"] = pins
 
     def move_router(self, channel, rejection=0):
-        """Move all routers to another channel (1..13), or switch them off (0). Boards in their
-        network lose the connection, and look for them if they were told to. `rejection`: ESP-IDF's
-        reason (1..255) why the routers let nobody in, 0 if they do."""
-        with self._router.open("r+") as file:  # boards read it meanwhile: it is never empty
+        """Move all routers to another channel.
+
+        Connected boards lose the connection, and scan for the router if they are set to reconnect.
+
+        Args:
+            channel: 1..13, or 0 to switch the routers off.
+            rejection: The ESP-IDF reason code (1..255) with which all stations are rejected, or 0
+                to accept them.
+        """
+        with self._router.open("r+") as file:  # boards read it concurrently, so never truncate it
             file.write("%02d %03d" % (channel, rejection))

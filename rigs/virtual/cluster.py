@@ -1,4 +1,4 @@
-"""A whole cluster on this computer: virtual boards and a collector, with the real firmware."""
+"""A complete cluster of virtual boards on this host, with a collector and the real firmware."""
 
 import shutil
 import socket
@@ -15,25 +15,33 @@ COLLECTOR = "collector"
 
 
 def free_port(port: int = 0) -> int:
-    """Return UDP `port` if it is free; 0: find one that is free. VirtualBoardError if it is in
-    use."""
+    """Return UDP `port`, or any free port if it is 0. Raise VirtualBoardError if it is in use."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind(("127.0.0.1", port))
         except OSError:
             raise VirtualBoardError(
-                "UDP port %d is in use: end the other program, or choose another port" % port
+                "UDP port %d is in use: stop the other program, or choose another port" % port
             ) from None
         return probe.getsockname()[1]
 
 
 class VirtualCluster:
-    """`nodes` new virtual boards and a collector, with their files in BUILD / `name`. They run
-    inside a `with` block. Raises VirtualBoardError.
+    """A new cluster of virtual boards with a collector. It runs until the `with` block is left.
 
-    `port`: UDP port of the collector; 0: any free one. `app`: text or Path of the app on the
-    boards. `gateway`: as in the cluster file; its router is in reach. `settings`: values of
-    raft.settings that are different from the defaults. `options`: see VirtualBoards.add.
+    Args:
+        name: The cluster's name. Its files are in BUILD / name, which is wiped first.
+        nodes: The number of nodes.
+        port: The collector's UDP port, or 0 for any free port.
+        root: The source tree with the firmware.
+        seed: The random seed of the radio medium.
+        settings: Overrides for raft.settings.
+        app: The source code or Path of an app for the nodes.
+        gateway: The [gateway] table of the cluster file. Its router is put in range.
+        **options: Options for the nodes' boards; see VirtualBoards.add.
+
+    Raises:
+        VirtualBoardError: The cluster is already running, or cannot be started.
     """
 
     def __init__(
@@ -50,7 +58,7 @@ class VirtualCluster:
     ):
         directory = BUILD / name
         if is_running(directory / "cluster.toml"):
-            raise VirtualBoardError("the cluster %s is running already: end it first" % name)
+            raise VirtualBoardError("the cluster %s is running already: stop it first" % name)
         port = free_port(port)
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
@@ -77,7 +85,7 @@ class VirtualCluster:
             self.cluster.boards.append(BoardEntry(collector.mac.hex(), COLLECTOR, 0, is_ready=True))
             self.cluster.save(directory / "cluster.toml")
             self.boards.start_all()
-            # A client gives up on a silent collector sooner than one starts on a busy host.
+            # On a busy host, the collector can take longer to boot than a client waits for it.
             self.boards.wait_for(COLLECTOR, "collector, UDP port")
         except BaseException:
             self.boards.close()
@@ -85,11 +93,11 @@ class VirtualCluster:
 
     @staticmethod
     def board(node: int) -> str:
-        """The name of node `node`."""
+        """Return the board name of `node`."""
         return "node%d" % node
 
     def kill(self, node: int):
-        """Cut the power of node `node`, until start()."""
+        """Cut the power of `node` until start() is called."""
         self.boards.kill(self.board(node))
 
     def start(self, node: int):

@@ -1,5 +1,5 @@
-"""How much of a chip's memory is left for ESP-IDF, and so for Wi-Fi, beside MicroPython's heap."""
+"""The memory that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi, on a chip."""
 
-# The heap grows in big steps, when a garbage collection has freed too little. (up to so many bytes
-# in use, so many bytes are left), measured with the official image.
+# The heap grows in large steps when a garbage collection frees too little. Each pair is (maximum
+# bytes in use, bytes left), measured with the official image.
 LEAPS = ((51_000, 98_304), (112_000, 41_000))

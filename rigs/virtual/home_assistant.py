@@ -1,4 +1,4 @@
-"""Tests virtual boards with a real Home Assistant."""
+"""An integration test of virtual boards against a real Home Assistant."""
 
 import json
 import shutil
@@ -18,10 +18,10 @@ from rigs.virtual.mqtt import NODES, Mosquitto, cut_power, until
 
 PORT = 18123
 URL = "http://127.0.0.1:%d/" % PORT
-USER = "raftnow"  # and the password
+USER = "raftnow"  # also the password
 CLUSTER = "kitchen"
 SWITCH = "switch.kitchen_lamp"
-START_S = 300  # at its first start, it installs packages
+START_S = 300  # it installs packages on its first start
 _CONFIG = """
 http:
   server_host: 127.0.0.1
@@ -32,8 +32,10 @@ frontend:
 
 
 class HomeAssistant:
-    """Starts the program `hass` with a new configuration, and connects it with `broker`. Raises
-    VirtualBoardError."""
+    """A Home Assistant process with a fresh configuration, connected to `broker`.
+
+    `hass` is its executable. The constructor raises VirtualBoardError if it cannot be started.
+    """
 
     def __init__(self, hass: str, broker: Mosquitto):
         program = shutil.which(hass)
@@ -43,7 +45,7 @@ class HomeAssistant:
             )
             raise VirtualBoardError(what % hass)
         if not socket.socket().connect_ex(("127.0.0.1", PORT)):
-            raise VirtualBoardError("port %d is in use: end the other Home Assistant" % PORT)
+            raise VirtualBoardError("port %d is in use: stop the other Home Assistant" % PORT)
         folder = DATA / "assistant" / "config"
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
@@ -63,7 +65,7 @@ class HomeAssistant:
         self._process.wait()
 
     def ask(self, path: str, form: dict | None = None, **values) -> Any:
-        """Ask its API; with `values` or a `form`, it is a POST. Returns the answer's JSON."""
+        """Call the REST API, and return the JSON response. `values` or `form` makes it a POST."""
         data, head = None, {}
         if form:
             data = urllib.parse.urlencode(form).encode()
@@ -77,14 +79,14 @@ class HomeAssistant:
 
     def _is_up(self):
         if self._process.poll() is not None:
-            raise VirtualBoardError("Home Assistant has ended: see %s" % (DATA / "assistant"))
+            raise VirtualBoardError("Home Assistant has exited: see %s" % (DATA / "assistant"))
         try:
             return bool(self.ask("api/onboarding"))
         except (OSError, ValueError):
             return False
 
     def _begin(self, broker):
-        """Do what a person does at the first start."""
+        """Complete the onboarding, and set up the MQTT integration."""
         person = {"name": USER, "username": USER, "password": USER, "language": "en"}
         code = self.ask("api/onboarding/users", None, client_id=URL, **person)["auth_code"]
         form = {"grant_type": "authorization_code", "code": code, "client_id": URL}
@@ -99,7 +101,7 @@ class HomeAssistant:
             raise VirtualBoardError("Home Assistant does not accept the broker: %s" % done)
 
     def state(self, entity: str) -> str | None:
-        """The state of an entity; None if it does not know it."""
+        """Return the state of an entity, or None if it is unknown."""
         try:
             return self.ask("api/states/" + entity)["state"]
         except urllib.error.HTTPError:
@@ -107,15 +109,27 @@ class HomeAssistant:
 
 
 def run(hass: str, seconds: float, on_progress: Callable[[str], None] = print) -> dict:
-    """Press a switch in Home Assistant, while the active gateway loses power. Then
-    leave everything running for `seconds`. Raises VirtualBoardError, TimeoutError."""
+    """Toggle a switch in Home Assistant while each node in turn loses power.
+
+    Args:
+        hass: The Home Assistant executable.
+        seconds: How long to leave everything running afterwards.
+        on_progress: Called with a message at each step.
+
+    Returns:
+        A JSON-serializable report with the discovered entities and the latency of each toggle.
+
+    Raises:
+        VirtualBoardError: The broker, the cluster or Home Assistant could not be started.
+        TimeoutError: The switch did not follow.
+    """
     broker = Mosquitto(DATA / "assistant" / "broker")
     took = []
     assistant = None
     try:
         gateway = broker.settings(lamp={"component": "switch"})
         with VirtualCluster(CLUSTER, NODES, gateway=gateway) as demo:
-            on_progress("Home Assistant starts; the first time, that takes some minutes")
+            on_progress("starting Home Assistant; the first start takes several minutes")
             assistant = HomeAssistant(hass, broker)
             until(lambda: assistant.state(SWITCH) == "off")
             for press in range(2 * NODES):

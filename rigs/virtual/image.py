@@ -1,7 +1,7 @@
-"""Makes and changes the flash images of virtual boards.
+"""Creation and editing of the flash images of virtual boards.
 
-A new image is blank, except for its partition table. MicroPython itself formats the file system and
-copies the files, so they are exactly as on a real board.
+A new image is blank except for its partition table. MicroPython itself formats the file system and
+copies the files, so the result is the same as on a real board.
 """
 
 import hashlib
@@ -25,18 +25,20 @@ LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
 ENVIRONMENT = {
     "MICROPYPATH": "%s:.frozen" % HERE,
     "TZ": "UTC0",
-    "HOME": os.devnull,  # else the prompt would save what was typed
+    "HOME": os.devnull,  # keeps the REPL from saving its history
 }
 
 
 class VirtualBoardError(DemoError):
-    """An error that a user can solve; the text says how."""
+    """A problem with virtual boards that the user can fix. The message says how."""
 
 
 def freeze(directory: Path, modules: dict[str, bytes]) -> Path:
-    """Write `modules`, {"raftnow/raft/core.py": its .mpy}, to a ROMFS file in `directory`; returns
-    its path. MicroPython runs the bytecode without copying it to its heap. Boards with the same
-    modules share the file."""
+    """Write `modules`, {"raftnow/raft/core.py": .mpy data}, to a ROMFS file, and return its path.
+
+    MicroPython runs the bytecode in place, without copying it to its heap. Boards with the same
+    modules share one file in `directory`.
+    """
     writer = VfsRomWriter()
     _add(writer, sorted((path.split("/"), data) for path, data in modules.items()))
     image = writer.finalise()
@@ -59,8 +61,10 @@ def _add(writer, files):
 
 
 def create(path: Path, files: dict | None = None, layout: str = "raft"):
-    """Make a new image. `layout`: a key of LAYOUTS; `files`: as in update(). Without
-    files, the board formats its file system when it first starts."""
+    """Create an image with the partition table LAYOUTS[layout], and `files` as for update().
+
+    Without files, the board formats its file system on its first boot.
+    """
     create_blank(path, LAYOUTS[layout])
     if files:
         update(path, files)
@@ -77,15 +81,20 @@ def create_blank(path: Path, table: Sequence[PartitionEntry]) -> None:
 
 
 def read_partitions(path: Path) -> list[PartitionEntry]:
-    """The partitions of an image as MicroPython sees them, including `vfs`."""
+    """Return the partitions of an image as MicroPython sees them, including `vfs`."""
     with open(path, "rb") as image:
         image.seek(partitions.TABLE_ADDRESS)
         return partitions.with_file_system(partitions.unpack(image.read(partitions.TABLE_BYTES)))
 
 
 def update(path: Path, files: dict, remove: Iterable[str] = ()):
-    """Write `files` to an existing image: {path on the board: bytes, text, or Path of a file here}.
-    Delete those in `remove`."""
+    """Edit the file system of an existing image.
+
+    Args:
+        path: The image file.
+        files: The files to write, as {path on the board: bytes, string or Path on the host}.
+        remove: The paths to delete.
+    """
     put = {}
     for target, content in files.items():
         if isinstance(content, os.PathLike):
@@ -95,12 +104,12 @@ def update(path: Path, files: dict, remove: Iterable[str] = ()):
 
 
 def read(path: Path, target: str) -> bytes:
-    """Read a file from the image. VirtualBoardError if it does not exist."""
+    """Read a file from the image. Raise VirtualBoardError if it does not exist."""
     return b64decode(_run(path, get=target))
 
 
 def _run(path, put=(), remove=(), get=""):
-    """Let MicroPython do this; returns the last line that it prints."""
+    """Run installer.py on the image, and return the last line of its output."""
     request = {"image": str(path), "put": dict(put), "remove": remove, "get": get}
     request["partitions"] = read_partitions(path)
     done = subprocess.run(

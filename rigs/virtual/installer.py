@@ -1,4 +1,4 @@
-"""Changes files on a flash image, inside MicroPython: `micropython installer.py FAKES`.
+"""A MicroPython script that edits the files of a flash image: `micropython installer.py FAKES`.
 
 Standard input is JSON: {"image": path, "partitions": its table, "remove": [path],
 "put": {path: Base64}, "get": path or ""}. The contents of the file "get" are printed in Base64.

@@ -1,7 +1,7 @@
-"""A home for virtual boards: a router, the broker mosquitto, and somebody who presses switches.
+"""Long-running tests of the MQTT gateway, with virtual boards, mosquitto and a simulated user.
 
-`run_power_cuts` kills whichever node serves, again and again, and looks for changes that were
-lost.
+`run_power_cuts` repeatedly kills the active gateway, and `run_outages` disrupts the router and the
+broker. Both check that no write is lost.
 """
 
 import shutil
@@ -28,10 +28,10 @@ from rigs.virtual.image import VirtualBoardError
 NODES = 5
 KEY = "pressed"
 PRESS_S = 0.1
-OFF_S = 4  # a node that was killed gets its power back
-REST_S = 8  # from one death to the next
+OFF_S = 4  # how long a killed node stays off
+REST_S = 8  # pause between faults
 WAIT_S = 60
-# What a router may do for a while, and ESP-IDF's reason, if it is there and refuses.
+# {router outage: ESP-IDF reason code for rejecting stations; 0 if it is off, None if it is fine}
 OUTAGES = {
     "restarts": 0,
     "is full": 5,
@@ -40,11 +40,11 @@ OUTAGES = {
     "stays, and the broker restarts": None,
 }
 OUTAGE_S = (2, 20, 60, 240)
-CALM_S = 0.5  # from one press to the next, of hours
-# Presses that a broker may have forgotten when it says "offline": 7.5 s until it misses the node,
-# and 10 s more.
+CALM_S = 0.5  # the interval between presses in run_outages
+# How many presses before "offline" the broker may have dropped: 7.5 s to detect that the gateway is
+# gone, plus 10 s.
 FORGOTTEN = 36
-BACK_S = 120  # a router that is good again is found by then
+BACK_S = 120  # time limit for reconnecting after an outage
 _CONFIG = """
 listener %d 127.0.0.1
 allow_anonymous true
@@ -52,13 +52,13 @@ allow_anonymous true
 
 
 class Mosquitto:
-    """Mosquitto, as a process that can be killed. It keeps nothing on the disk."""
+    """A mosquitto process that can be killed. It has no persistence."""
 
     def __init__(self, folder: Path):
-        # Debian has it where only root looks.
+        # Debian installs it in /usr/sbin, which is only on root's PATH.
         program = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
         if program is None:
-            raise VirtualBoardError("mosquitto is missing: 'apt install mosquitto' brings it")
+            raise VirtualBoardError("mosquitto is missing: run 'apt install mosquitto'")
         self.port = free_port()
         folder.mkdir(parents=True, exist_ok=True)
         config = folder / "mosquitto.conf"
@@ -75,14 +75,16 @@ class Mosquitto:
         self._process.wait()
 
     def settings(self, **entities) -> dict:
-        """The `gateway` of a cluster that is to serve it."""
+        """Return the [gateway] settings for a cluster that uses this broker."""
         return gateway_settings("127.0.0.1", self.port) | {"entities": entities}
 
 
 class MqttUser(MqttClient):
-    """Somebody else at the broker, as Home Assistant is; `cluster_name`: the cluster's name.
+    """Another client of the broker, in the role of Home Assistant.
 
-    `told`: {topic: all that came there}, without "raftnow/CLUSTER/"."""
+    Attributes:
+        told: {topic: all payloads received}. Topics lack the prefix "raftnow/CLUSTER/".
+    """
 
     def __init__(self, broker: Mosquitto, cluster_name: str, told: dict | None = None):
         stream = Stream("127.0.0.1", broker.port)
@@ -103,14 +105,14 @@ class MqttUser(MqttClient):
         return self.told.get(topic, [None])[-1]
 
     def want(self, key: str, text: str):
-        """Press: at least once, as Home Assistant does."""
+        """Publish a write to `key` with QoS 1 (at least once), as Home Assistant does."""
         self._number += 1
         topic = (self._base + "store/%s/set" % key).encode()
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
         self._enqueue(0x32, body + b"\0" + text.encode())
 
     def process(self, seconds=0.0):
-        """Hear what the broker says for so long."""
+        """Receive messages from the broker for `seconds`."""
         end = time.monotonic() + seconds
         while True:
             heard = self.poll(self._now_ms())
@@ -123,28 +125,28 @@ class MqttUser(MqttClient):
                 time.sleep(0.002)
 
     def until(self, is_done, seconds=WAIT_S) -> float:
-        """Seconds until `is_done()`. Raises TimeoutError."""
+        """Receive until `is_done()`, and return the seconds that took, or raise TimeoutError."""
         return until(is_done, seconds, self.process)
 
 
 def cut_power(demo: VirtualCluster, node: int) -> None:
-    """For OFF_S seconds."""
+    """Switch `node` off for OFF_S seconds."""
     demo.kill(node)
     Timer(OFF_S, demo.start, [node]).start()
 
 
 def until(is_done, seconds=WAIT_S, meanwhile=lambda: time.sleep(0.01)) -> float:
-    """Seconds until `is_done()`. Raises TimeoutError."""
+    """Poll until `is_done()`, and return the seconds that took, or raise TimeoutError."""
     began = time.monotonic()
     while not is_done():
         if time.monotonic() - began > seconds:
-            raise TimeoutError("nothing happens for %d s" % seconds)
+            raise TimeoutError("the condition was not met within %d s" % seconds)
         meanwhile()
     return time.monotonic() - began
 
 
 class _Log:
-    """The changes that the cluster has agreed on, as a collector hears them."""
+    """The cluster's log, reconstructed from the Append frames that the collector overhears."""
 
     def __init__(self):
         self._entries = {}  # index: (term, commands)
@@ -160,7 +162,7 @@ class _Log:
                 self._entries[index] = term, list(commands_of(kind, data))
 
     def values(self, key):
-        """All that was set there, in order."""
+        """Return all values written to `key`, in log order."""
         commands = [
             parsed_command(one)
             for index in sorted(self._entries)
@@ -172,16 +174,27 @@ class _Log:
 
 
 def _active_gateway(link: Link, leader: int) -> int:
-    """The node that is connected to the broker, according to `leader`."""
+    """Return the id of the active gateway, according to `leader`."""
     status = link.read(leader, WAIT_S, STALE, GATEWAY_STATUS).values_as(tuple)
     assert status is not None
     return status[0]
 
 
 def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> dict:
-    """Somebody presses a switch ten times a second, while the active gateway loses its power
-    `deaths` times, each fourth time together with the leader. Raises VirtualBoardError,
-    TimeoutError."""
+    """Write ten times a second through MQTT, while the active gateway repeatedly loses power.
+
+    Args:
+        deaths: The number of power cuts. Every fourth one also hits the leader.
+        on_progress: Called with a message after each failover.
+
+    Returns:
+        A JSON-serializable report. `ok` is true if no write was lost or reordered, the cluster
+        never appeared offline, and losing only the gateway caused no election.
+
+    Raises:
+        VirtualBoardError: The broker or the cluster could not be started.
+        TimeoutError: The cluster did not recover.
+    """
     broker = Mosquitto(DATA / "home")
     log = _Log()
     took = {"alone": [], "with the leader": []}
@@ -191,16 +204,16 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
             VirtualCluster("home", NODES, gateway=broker.settings()) as demo,
             Link.to(demo.cluster, log.observe) as link,
         ):
-            person = MqttUser(broker, "home")
-            person.until(lambda: person.last("online") == "online")
+            user = MqttUser(broker, "home")
+            user.until(lambda: user.last("online") == "online")
 
             def advance(seconds):
                 nonlocal pressed
                 end = time.monotonic() + seconds
                 while time.monotonic() < end:
                     pressed += 1
-                    person.want(KEY, str(pressed))
-                    person.process(PRESS_S)
+                    user.want(KEY, str(pressed))
+                    user.process(PRESS_S)
                     link.run(lambda: False, 0)
 
             link.wait_leader(WAIT_S)
@@ -209,28 +222,28 @@ def run_power_cuts(deaths: int, on_progress: Callable[[str], None] = print) -> d
                 leader = link.wait_leader(WAIT_S)
                 active = _active_gateway(link, leader)
                 how = "alone" if death % 4 else "with the leader"
-                term, online_count = log.term, len(person.told["online"])
+                term, online_count = log.term, len(user.told["online"])
                 began = time.monotonic()
                 for node in {active} if death % 4 else {active, leader}:
                     cut_power(demo, node)
-                while len(person.told["online"]) == online_count:
+                while len(user.told["online"]) == online_count:
                     advance(PRESS_S)
                 took[how].append(time.monotonic() - began)
                 on_progress(
-                    "node %d dies %s: another one serves after %.1f s"
+                    "node %d dies %s: another gateway is active after %.1f s"
                     % (active, how, took[how][-1])
                 )
                 advance(REST_S)
                 elections += log.term - term if death % 4 else 0
-            person.until(lambda: person.last("store/" + KEY) == str(pressed))
+            user.until(lambda: user.last("store/" + KEY) == str(pressed))
             link.run(lambda: log.values(KEY)[-1:] == [pressed], WAIT_S)
     finally:
         broker.kill()
-    return _verdict(log.values(KEY), pressed, took, elections, person.told["online"])
+    return _verdict(log.values(KEY), pressed, took, elections, user.told["online"])
 
 
 class _Presser:
-    """Presses a switch for hours, and knows what became of it. `meanwhile()` is called often."""
+    """A user who keeps pressing a switch, and tracks each result. Calls `meanwhile()` per press."""
 
     def __init__(self, broker, meanwhile):
         self.pressed = 0
@@ -238,19 +251,19 @@ class _Presser:
         self._meanwhile = meanwhile
         self._told = {"online": [], "result": []}
         self._forgotten = set()
-        self.come()
+        self.connect()
 
-    def come(self):
-        """Connect to the broker, and wait until a node serves it. Returns how long that took."""
-        self._person = MqttUser(self._broker, "home", self._told)
-        return self.wait_online(self._person.process)
+    def connect(self):
+        """Connect to the broker, wait for an active gateway, and return the seconds that took."""
+        self._user = MqttUser(self._broker, "home", self._told)
+        return self.wait_online(self._user.process)
 
     def press(self):
         online = self._told["online"]
         was_offline = online[-1] == "offline"
         self.pressed += 1
-        self._person.want(KEY, str(self.pressed))
-        self._person.process(CALM_S)
+        self._user.want(KEY, str(self.pressed))
+        self._user.process(CALM_S)
         self._meanwhile()
         if was_offline or online[-1] == "offline":
             self._forgotten.update(range(self.pressed - FORGOTTEN, self.pressed + 1))
@@ -261,23 +274,23 @@ class _Presser:
             self.press()
 
     def wait_online(self, meanwhile):
-        """Until a node has connected anew."""
+        """Wait until a gateway has connected again, and return the seconds that took."""
         online = self._told["online"]
         online_count = online.count("online")
         return until(lambda: online.count("online") > online_count, BACK_S, meanwhile)
 
-    def wait_made(self):
-        """Until the last one is committed."""
-        self._person.until(lambda: self._is_made(self.pressed))
+    def wait_committed(self):
+        """Wait until the last press is committed."""
+        self._user.until(lambda: self._is_committed(self.pressed))
 
-    def _is_made(self, number):
-        """A node has said that it is committed."""
+    def _is_committed(self, number):
+        """Return whether a gateway has reported press `number` as committed."""
         result = "%s to %d: %s" % (KEY, number, RESULT_TEXTS[COMMITTED])
         return result in self._told["result"]
 
     def verdict(self):
-        """The broker may only forget what it could give to nobody until it said "offline"."""
-        missing = {one for one in range(1, self.pressed + 1) if not self._is_made(one)}
+        """Count missing presses. The broker may drop only those sent around an "offline" status."""
+        missing = {one for one in range(1, self.pressed + 1) if not self._is_committed(one)}
         return {
             "changes": self.pressed,
             "lost": len(missing - self._forgotten),
@@ -286,12 +299,26 @@ class _Presser:
 
 
 def run_outages(minutes: float, seed: int = 1, on_progress: Callable[[str], None] = print) -> dict:
-    """For so long, the router restarts on other channels, and refuses, and the broker restarts:
-    by that, the cluster must not lose its leader, nor a change that the broker still has. Raises
-    VirtualBoardError; TimeoutError if no node serves though all is well again."""
+    """Write through MQTT, while the router and the broker suffer random outages.
+
+    The router restarts on other channels or rejects stations, and the broker restarts.
+
+    Args:
+        minutes: The duration.
+        seed: The random seed of the outages and the radio medium.
+        on_progress: Called with a message at the start and end of each outage.
+
+    Returns:
+        A JSON-serializable report. `ok` is true if there was no election, and no write that the
+        broker still held was lost.
+
+    Raises:
+        VirtualBoardError: The broker or the cluster could not be started.
+        TimeoutError: No gateway became active after an outage.
+    """
     broker = Mosquitto(DATA / "home")
     log = _Log()
-    draws = Random(seed)
+    rng = Random(seed)
     servers, took = [], []
     try:
         with (
@@ -302,25 +329,25 @@ def run_outages(minutes: float, seed: int = 1, on_progress: Callable[[str], None
             presser.advance(REST_S)
             first, end = log.term, time.monotonic() + 60 * minutes
             while time.monotonic() < end:
-                what, seconds = draws.choice(list(OUTAGES)), draws.choice(OUTAGE_S)
-                channel, refusal = draws.choice((1, 6, 11)), OUTAGES[what]
+                what, seconds = rng.choice(list(OUTAGES)), rng.choice(OUTAGE_S)
+                channel, refusal = rng.choice((1, 6, 11)), OUTAGES[what]
                 on_progress("the router %s, for %d s" % (what, seconds))
                 if refusal is None:
-                    presser.wait_made()  # it keeps nothing on the disk
+                    presser.wait_committed()  # the broker has no persistence
                     broker.kill()
                     link.run(lambda: False, seconds)
                     broker.start()
-                    took.append(presser.come())
+                    took.append(presser.connect())
                 else:
                     demo.boards.move_router(refusal and channel, refusal)
                     presser.advance(seconds)
                     demo.boards.move_router(channel)
                     took.append(presser.wait_online(presser.press))
                 servers.append(_active_gateway(link, link.wait_leader(WAIT_S)))
-                told = "node %d serves %.1f s later, in term %d"
+                told = "node %d is the active gateway %.1f s later, in term %d"
                 on_progress(told % (servers[-1], took[-1], log.term))
                 presser.advance(REST_S)
-            presser.wait_made()
+            presser.wait_committed()
     finally:
         broker.kill()
     verdict = presser.verdict()

@@ -1,9 +1,8 @@
-"""A NOR flash chip in an image file. Runs on CPython and MicroPython.
+"""A NOR flash chip backed by an image file. Runs on CPython and MicroPython.
 
-As on a chip, writing only clears bits, and an erase sets a sector of 4096 bytes to 0xFF. Each write
-goes to the file at once, so a killed process loses exactly what it has not written yet. If an erase
-takes time, it is done in 16 steps: a process that is killed meanwhile leaves a part of the sector,
-as a chip does.
+As on a chip, programming only clears bits, and an erase sets a 4096-byte sector to 0xFF. Writes are
+unbuffered, so a killed process loses exactly what it has not written yet. A timed erase proceeds in
+16 steps, so killing the process can leave a sector partially erased, as a power cut does.
 """
 
 import time
@@ -14,10 +13,12 @@ _ERASED = b"\xff" * SECTOR
 
 
 class NorFlash:
-    """An open image. Addresses and sizes are in bytes.
+    """An open flash image. Addresses and sizes are in bytes.
 
-    `program_us`: time for writing a page (256 bytes), about 400 to 1000 on a chip. `erase_us`: time
-    for erasing a sector, about 45000 to 80000 on a chip. 0: no time.
+    Args:
+        path: The image file.
+        program_us: The time to program a 256-byte page; about 400 to 1000 on a chip.
+        erase_us: The time to erase a sector; about 45000 to 80000 on a chip.
     """
 
     def __init__(self, path, program_us=0, erase_us=0):
@@ -51,8 +52,7 @@ class NorFlash:
             self._file.write(page)
 
     def replace(self, address, data):
-        """Replace the bytes at `address` in one step. This is for data that ESP-IDF itself protects
-        against power cuts."""
+        """Overwrite the bytes at `address` atomically, for data that ESP-IDF makes power-safe."""
         self._file.seek(address)
         self._file.write(data)
 

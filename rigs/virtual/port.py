@@ -5,14 +5,18 @@ import pty
 import select
 import tty
 
-# Bytes that wait for a slow reader. If there are more, the oldest are lost, as on a real board.
+# The output buffer size in bytes. On overflow, the oldest bytes are lost, as on a real board.
 _UNREAD_MAX = 1 << 16
 
 
 class SerialPort:
-    """`path`: the port to open. While it is not open, the board's output is lost.
+    """A pseudo-terminal. While no program has it open, the board's output is discarded.
 
-    `link`: path of a symbolic link to the port, for people.
+    Args:
+        link: Where to create a symbolic link to the port, which gives it a stable name.
+
+    Attributes:
+        path: The device to open.
     """
 
     def __init__(self, link):
@@ -34,17 +38,17 @@ class SerialPort:
         os.close(self._master)
 
     def is_open(self):
-        return not self._poll.poll(0)  # it only reports that nobody has it open
+        return not self._poll.poll(0)  # the only possible event is POLLHUP: no program has it open
 
     def read(self):
-        """What was typed; b"" if there is nothing."""
+        """Return the pending input, or b"" if there is none."""
         try:
             return os.read(self._master, 4096)
         except OSError:  # nothing was typed, or the port is not open
             return b""
 
     def write(self, data):
-        """Send output of the board. With b"", it only tries to send what is left."""
+        """Send the board's output. Passing b"" only tries to flush the buffer."""
         if not self.is_open():
             self._unread = b""
             return

@@ -1,4 +1,4 @@
-"""The process of one virtual board: starts and ends it, and handles its messages."""
+"""The supervisor of one virtual board: starts and kills its process, and handles its messages."""
 
 import json
 import os
@@ -14,19 +14,19 @@ from rigs.interpreter import micropython
 from rigs.virtual import image
 from rigs.virtual.port import SerialPort
 
-# machine.reset_cause() after each way to go down.
+# machine.reset_cause() for each kind of reset.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
-# The shortest time between two starts of a board, s. A real board takes longer.
+# The minimum time between two boots, in seconds. A real board takes longer.
 REBOOT_PAUSE = 0.2
 
 _HEAP = "heapsize=1M"  # for the heap of a chip, and for the fake modules
-# The prompt then has the globals of boot.py and main.py, and no others.
+# This leaves the REPL with the globals of boot.py and main.py, and no others.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
 _IS_RAW, PROMPT = b"raw REPL", b">>> "
-# Ctrl-C waits until the program sleeps, but not longer than this, in s of its processor time.
+# Ctrl-C is deferred until the process sleeps, for at most this many seconds of its CPU time.
 _INTERRUPT_WAIT = 0.3
-# The same if a scheduled function of the program asks for it: until then, that has ended.
+# The same limit for an interrupt requested by a scheduled callback, which has returned by then.
 _SCHEDULED_WAIT = 0.05
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
 _CTRL_A, _CTRL_C = b"\x01", b"\x03"
@@ -34,31 +34,36 @@ _CONTROLS = bytes(set(range(32)) - set(b"\t\n\x1b"))  # of raw mode
 
 
 class VirtualBoard:
-    """`state`: "off", "on", or "dead" if the process ended by itself. `mac`: 6 bytes. `options`:
-    see VirtualBoards.add."""
+    """One virtual board.
+
+    Attributes:
+        state: "off", "on", or "dead" if the process exited by itself.
+        mac: The Wi-Fi MAC, 6 bytes.
+        options: See VirtualBoards.add.
+    """
 
     def __init__(self, directory, mac, options, air, router):
         self.image = directory / "flash.bin"
-        self.log = directory / "console.log"  # everything that it has printed
+        self.log = directory / "console.log"  # all console output
         self.mac = mac
         self.options = options
         self.modules = ""  # the file with its frozen modules
         self.state = "off"
         self.process = None
         self.boots = 0
-        self.pins = {}  # pin -> level, of its outputs
+        self.pins = {}  # {output pin: level}
         self._directory = directory
         self._air = air
         self._router = router
-        self._messages = -1  # file descriptor of the pipe with the messages of the fake chip
+        self._messages = -1  # file descriptor of the pipe from the fake chip
         self._unread = b""  # the incomplete last message
         self._terminal = -1  # file descriptor of the terminal that its MicroPython uses
-        self._can_interrupt = False  # True if Ctrl-C interrupts its program
-        self._is_raw = False  # True if the prompt is in raw mode; a soft reset does not change it
-        self._wlan = None  # the state of Wi-Fi, which a soft reset does not change
+        self._can_interrupt = False  # whether Ctrl-C interrupts the running code
+        self._is_raw = False  # whether the REPL is in raw mode; survives a soft reset
+        self._wlan = None  # the Wi-Fi state; survives a soft reset
         self._cause = "power"
         self._watchdog_s = None
-        self._bites_at = None  # when the watchdog resets the board
+        self._watchdog_due = None  # when the watchdog resets the board
         self._reboots_at = None  # when the board starts again after a reset
         self._started_at = 0.0
         self.plug()
@@ -76,7 +81,7 @@ class VirtualBoard:
         self._terminal, terminal = pty.openpty()
         tty.setraw(terminal)
         modes = termios.tcgetattr(terminal)
-        modes[3] |= termios.ISIG  # the prompt clears this while it reads: see _runs()
+        modes[3] |= termios.ISIG  # the REPL clears this while it reads: see _runs()
         modes[6][termios.VQUIT] = modes[6][termios.VSUSP] = _NO_KEY
         termios.tcsetattr(terminal, termios.TCSANOW, modes)
         settings = {
@@ -122,7 +127,7 @@ class VirtualBoard:
     def end(self, state="off"):
         """Kill the process, and switch off its radio."""
         self.state = state
-        self._bites_at = self._reboots_at = None
+        self._watchdog_due = self._reboots_at = None
         process, self.process = self.process, None
         if process is None:
             return
@@ -135,10 +140,10 @@ class VirtualBoard:
         self._air.call("drop", process.pid, self.mac)
 
     def type(self, text):
-        """Send typed text to the board, or interrupt its program. False if it does not read."""
-        self._receive()  # whether Ctrl-C interrupts it now
+        """Send input to the board, or interrupt it on Ctrl-C. Return False if it is not reading."""
+        self._receive()  # updates _can_interrupt
         if self.process is None:
-            return True  # it has just ended
+            return True  # it has just exited
         if _CTRL_C in text and self._can_interrupt and self._interrupt(_INTERRUPT_WAIT):
             text = text.replace(_CTRL_C, b"")
         try:
@@ -147,15 +152,15 @@ class VirtualBoard:
             return False
 
     def _runs(self):
-        """True while a program runs, False at the prompt."""
+        """Return whether code is running, as opposed to the REPL waiting for input."""
         return termios.tcgetattr(self._terminal)[3] & termios.ISIG
 
     def _interrupt(self, wait_s):
-        """Raise KeyboardInterrupt in its program, if possible while that sleeps. False if the
-        program has ended meanwhile.
+        """Raise KeyboardInterrupt on the board, preferably while it sleeps.
 
-        The fake modules are Python, so an interrupt could tear a call that is atomic on a chip.
-        That cannot happen while the program sleeps."""
+        The fakes are written in Python, so an interrupt could tear a call that is atomic on a chip.
+        That cannot happen during a sleep. Return False if the code has finished in the meantime.
+        """
         assert self.process is not None
         sleeps, used_s = _work(self.process.pid)
         end_s = used_s + wait_s
@@ -168,12 +173,12 @@ class VirtualBoard:
         return True
 
     def ends(self):
-        """The files to wait for: when one is readable, call `serve`."""
+        """Return the files to select on. When one is readable, call `serve`."""
         ends = [self.port] if self.port.is_open() else []
         return ends if self.process is None else [*ends, self._messages, self._terminal]
 
     def serve(self):
-        """Pass on its output and what was typed, check its watchdog, restart it after a reset."""
+        """Forward console input and output, check the watchdog, and reboot after a reset."""
         typed = self.port.read()
         if typed:
             self.type(typed)
@@ -181,7 +186,7 @@ class VirtualBoard:
         if self.process is not None:
             self._listen()
             self._receive()
-        if _is_past(self._bites_at):
+        if _is_past(self._watchdog_due):
             with open(self.log, "a") as log:
                 log.write("Task watchdog got triggered.\n")
             self._reset("wdt")
@@ -190,7 +195,7 @@ class VirtualBoard:
             self.start(self._cause)
 
     def _listen(self):
-        """Copy its output to its log and to its serial port."""
+        """Copy the board's output to its log and its serial port."""
         while text := _read(self._terminal):
             with open(self.log, "ab") as log:
                 log.write(text.translate(None, _CONTROLS))
@@ -225,10 +230,10 @@ class VirtualBoard:
                 return
 
     def _feed(self):
-        self._bites_at = self._watchdog_s and time.monotonic() + self._watchdog_s
+        self._watchdog_due = self._watchdog_s and time.monotonic() + self._watchdog_s
 
     def _reset(self, cause, asleep_ms=0):
-        """Stop the process now, and start it again after its sleep, or after REBOOT_PAUSE."""
+        """Kill the process, and schedule a reboot after the deep sleep or REBOOT_PAUSE."""
         self.end("on")
         self._cause = cause
         wakes_at = time.monotonic() + asleep_ms / 1000
@@ -236,7 +241,7 @@ class VirtualBoard:
 
 
 def _read(end):
-    """Read what is there; None if there is nothing yet, b"" if the other end is closed."""
+    """Read without blocking. Return None if there is no data, and b"" at end of file."""
     try:
         return os.read(end, 65536)
     except BlockingIOError:
@@ -250,9 +255,9 @@ def _is_past(due):
 
 
 def _work(pid):
-    """(True if the process sleeps, its processor time so far in s)"""
+    """Return (whether the process is sleeping, its CPU time in seconds)."""
     try:
         stat = Path("/proc/%d/stat" % pid).read_text().rpartition(")")[2].split()
     except OSError:
-        return True, 0  # only Linux can tell
+        return True, 0  # /proc exists only on Linux
     return stat[0] == "S", (int(stat[11]) + int(stat[12])) / os.sysconf("SC_CLK_TCK")

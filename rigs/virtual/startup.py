@@ -1,10 +1,10 @@
-"""Runs in a virtual board's process before MicroPython's prompt appears.
+"""The boot sequence of a virtual board, which runs in its process before the REPL starts.
 
-It loads the fake modules, replaces the file system of this computer by that of the flash image, and
-runs /boot.py and /main.py, as an ESP32 does. The frozen modules are a ROMFS image outside the heap.
+It loads the fake modules, mounts the flash image in place of the host's file system, and runs
+/boot.py and /main.py, as an ESP32 does. The frozen modules are a ROMFS image outside the heap.
 
-The fakes are put into sys.modules, where an import looks first. So the firmware finds them under
-their real names, and cannot reach any file of this computer.
+The fakes are put into sys.modules, which imports check first. The firmware therefore finds them
+under their real names, and cannot reach any file on the host.
 """
 
 import asyncio  # before the fake `time`: asyncio keeps the clock of the host
@@ -30,11 +30,11 @@ _BOOT = """\
 #webrepl.start()
 """
 _HERE = __file__[: -len("/startup.py")]
-_PARTS = ("neopixel", "dht", "onewire", "ds18x20")  # which a chip has frozen
+_PARTS = ("neopixel", "dht", "onewire", "ds18x20")  # frozen into MicroPython on a chip
 
 
 class Interruptible:
-    """The module `micropython`, except for kbd_intr(): here the supervisor handles Ctrl-C."""
+    """A proxy for the `micropython` module that forwards kbd_intr() to the supervisor."""
 
     def __init__(self, chip):
         self._chip = chip
@@ -47,7 +47,7 @@ class Interruptible:
 
 
 def install(settings):
-    """Fill in the module _chip and load the fakes; returns `esp32`, which has the partitions."""
+    """Initialize _chip and load the fakes. Return the fake `esp32` module."""
     sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/demo/fakes"]
     import _chip
     import nor
@@ -90,9 +90,10 @@ def install(settings):
 
 
 def freeze(address=0, size=0):
-    """Mount the ROMFS image at `address`, so that its modules are imported like frozen ones;
-    returns sys.path. Its folder is `/.frozen`, as MicroPython uses `.frozen` for modules of its
-    own."""
+    """Mount the ROMFS image at `address` in place of frozen modules, and return the sys.path.
+
+    The mount point is `/.frozen`, because MicroPython uses `.frozen` for its own modules.
+    """
     if not size:
         return ["", ".frozen", "/lib"]
     vfs.mount(vfs.VfsRom(uctypes.bytearray_at(address, size)), "/.frozen")
@@ -100,7 +101,7 @@ def freeze(address=0, size=0):
 
 
 def mount(esp32):
-    """As _boot.py on a chip: mount `vfs` at /. Format it if it is blank. False if it is damaged."""
+    """Mount `vfs` at /, formatting it if blank, as _boot.py does. Return False if it is corrupt."""
     vfs.umount("/")
     block_device = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="vfs")[0]
     try:
@@ -121,7 +122,7 @@ def mount(esp32):
 
 
 def run(name, namespace):
-    """Run a file as a chip does. True if it ended without an error, or is missing."""
+    """Run a file as a chip does. Return True if it finished without an error, or is missing."""
     try:
         with open(name) as source:
             code = compile(source.read(), name, "exec")

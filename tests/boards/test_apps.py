@@ -1,4 +1,4 @@
-"""What is wrong with an app is told on the host, with file and line."""
+"""Errors in an app are reported on the host, with file and line."""
 
 import re
 
@@ -51,7 +51,7 @@ def test_an_app_that_boards_could_not_run_is_rejected(tmp_path, source, why, is_
         ),
     ],
 )
-def test_a_mistake_is_explained_as_python_does_or_better(tmp_path, line, why):
+def test_syntax_errors_and_missing_awaits_are_reported_with_their_line(tmp_path, line, why):
     (tmp_path / "lamp.py").write_text("async def main(cluster):\n    %s\n    pass\n" % line)
     for check in (load, provision.compiled_app):
         with pytest.raises(BoardError, match=re.escape("lamp.py, line 2: " + why)):
@@ -103,21 +103,21 @@ def test_a_name_that_boards_could_not_import_is_rejected(tmp_path, name):
         load(tmp_path / name)
 
 
-def test_a_folder_is_one_app_whose_files_know_each_other(tmp_path):
+def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
     (tmp_path / "rooms.py").write_text("try:\n    import numpy\nexcept ImportError:\n    pass\n")
     (tmp_path / "house.py").write_text(
         "import rooms\nfrom raftnow.firmware.cluster import Cluster\n" + MAIN
     )
     app = load(tmp_path)
     assert app.name == "house.py" and app.bundle.startswith(b"house ")
-    assert app == load(tmp_path), "the same each time"
+    assert app == load(tmp_path), "bundling is deterministic"
     (tmp_path / "other.py").write_text(MAIN)
     with pytest.raises(BoardError, match="more than one"):
         load(tmp_path)
 
 
-def test_boards_have_these_modules():
-    """The list was made with an official build."""
+def test_module_list_includes_the_modules_of_the_official_build():
+    """The transcript was recorded on an official build."""
     golden = (ROOT / "tests" / "golden" / "language.txt").read_text()
     imported = re.findall(r"^>>> import ((?:\w+(?:\.\w+)?, ){5,}.*)$", golden, re.M)
     names = {name.split(".")[0] for line in imported for name in line.split(", ")}

@@ -1,4 +1,4 @@
-"""Our firmware as frozen modules in the official images, for all six chips."""
+"""Freezing of the firmware into the official images of all six chip models."""
 
 import functools
 import itertools
@@ -27,7 +27,7 @@ def official(chip):
 
 
 @pytest.mark.parametrize("chip", slow_except(["ESP32", "ESP32-C3"], images.KINDS))
-def test_the_firmware_is_in_the_image_and_hardly_anything_else_changes(chip):
+def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
     """tests/test_official.py shows that MicroPython can read our tables."""
     release = official(chip)
     image = firmware_image(release)
@@ -38,22 +38,22 @@ def test_the_firmware_is_in_the_image_and_hardly_anything_else_changes(chip):
         form = "<%dI" % (len(data) // 4)
         words = zip(struct.unpack_from(form, data), new.read(address, form), strict=True)
         changed += sum(before != after for before, after in words)
-    # The last pool of strings, the map of memory, and the code that loads the lists of modules.
+    # Allowed: the last qstr pool, the memory map, and the code that loads the module lists.
     assert changed - 4 - 2 <= (2 if chip in XTENSA else 8)
     found = Interpreter(old)
     assert new.read(found.pool + 8, "<2I") == (0, 0), "MicroPython would write strings into flash"
     taken = new.read(found.region, "<I")[0] - old.read(found.region, "<I")[0]
-    assert taken >> 16 >= (new.end >> 16) - (old.end >> 16), "others would get our pages of flash"
+    assert taken >> 16 >= (new.end >> 16) - (old.end >> 16), "ESP-IDF would reuse the added pages"
 
 
 @functools.cache
 def tables():
-    """The tables in the image for the ESP32."""
+    """Return the Interpreter of the ESP32 image."""
     return Interpreter(Application(official("ESP32").application[1]))
 
 
 def altered(address, data):
-    """The ESP32's image with this at an address; its checksum and SHA-256 are right."""
+    """Return the ESP32 image with `data` at `address`, and a valid checksum and SHA-256."""
     image = official("ESP32")
     application = Application(image.application[1])
     application.write(address, data)
@@ -61,7 +61,7 @@ def altered(address, data):
 
 
 def with_two_applications(data):
-    """An image with two applications, as for updates over Wi-Fi."""
+    """Return an image with two OTA application partitions."""
     first = partitions.PartitionEntry(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
     second = partitions.PartitionEntry(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
     table = partitions.pack((*partitions.STOCK[:2], first, second))
@@ -73,7 +73,7 @@ def with_two_applications(data):
     [
         ("is not an image", lambda data: b"<!DOCTYPE html>".ljust(300000)),
         ("is not an image", lambda data: data[:0x7000]),  # only the bootloader
-        ("is for the ESP32-C3.* take ESP32_GENERIC", lambda data: official("ESP32-C3").data),
+        ("is for the ESP32-C3.* download ESP32_GENERIC", lambda data: official("ESP32-C3").data),
         ("is older than", lambda data: data.replace(b"v1.27.0 on", b"v1.19.1 on")),
         ("has its application at another offset", with_two_applications),
         ("is damaged", lambda data: data[:-5000]),
@@ -81,14 +81,14 @@ def with_two_applications(data):
         (
             "its regions of memory differ",
             lambda _: firmware_image(official("ESP32")).data,
-        ),  # once more
+        ),  # already contains the firmware
         ("its frozen modules differ", lambda data: altered(tables().pool + 12, b"\1")),
         ("its frozen modules differ", lambda data: altered(tables().names, b"x")),
         ("its regions of memory differ", lambda data: altered(tables().region + 8, bytes(4))),
     ],
 )
 @pytest.mark.slow
-def test_an_image_that_we_do_not_know_is_rejected(why, damage):
+def test_unrecognised_image_is_rejected(why, damage):
     with pytest.raises(ImageError, match=why + ".*micropython.org/download"):
         firmware_image(images.Image(images.KINDS["ESP32"], damage(official("ESP32").data)))
 

@@ -1,4 +1,4 @@
-"""`raftnow flash`: from boards with nothing on them to members of a running cluster."""
+"""`raftnow flash`: from blank boards to a running cluster."""
 
 import contextlib
 import errno
@@ -53,21 +53,22 @@ def boards(tmp_path):
 
 @pytest.fixture
 def small(tmp_path):
-    """An image that is soon written."""
+    """A small image, which is quick to write."""
     path = tmp_path / "small.bin"
     path.write_bytes(flash_bench.small_image(IMAGE.read_bytes()))
     return path
 
 
 def roles(link):
-    """{board: role} as the leader knows them."""
+    """Return {node id: role} according to the leader."""
     reading = link.read(link.wait_leader(WAIT_S), WAIT_S, part=MEMBERS)
     return {member: role for member, _, role, _ in reading.values}
 
 
-def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_path, small):
-    """It serves meanwhile. The power fails in the middle of an update; `raftnow flash` repairs
-    that, and the update goes on."""
+def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_update(
+    boards, tmp_path, small
+):
+    """The cluster stays available. `raftnow flash` repairs a board that lost power mid-update."""
     file = tmp_path / "cluster.toml"
     words = ("--all", "--image", small, "--cluster", file)
     (tmp_path / "lamp.py").write_text("async def main(cluster): print('a lamp')")
@@ -104,12 +105,14 @@ def test_from_nothing_to_a_cluster_that_grows_and_gets_new_firmware(boards, tmp_
             assert done.returncode == 0, done.stderr
             back = re.findall(r"node (\d) is back", done.stderr)
             assert sorted(back) == ["1", "2", "3"] and back[-1] == str(leader), done.stderr
-            assert "takes over from node %d" % leader in done.stderr
+            assert re.search(
+                r"transferring leadership to node \d from node %d" % leader, done.stderr
+            )
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
             assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
 
 
-def test_a_board_that_ran_something_else_is_saved_and_erased(boards, tmp_path, small):
+def test_board_with_other_firmware_is_backed_up_and_erased(boards, tmp_path, small):
     boards.add("board1", files={"/main.py": "print('a lamp')", "/lib/lamp.py": "x"}, layout="stock")
     boards.start("board1")
     file = tmp_path / "cluster.toml"
@@ -117,8 +120,8 @@ def test_a_board_that_ran_something_else_is_saved_and_erased(boards, tmp_path, s
     with Bench(boards, 1, small) as bench:
         bench.loaders["board1"].flash[0x1000:0x100B] = b"what it ran"
         rejected = bench.run(*words)
-        assert rejected.returncode == 1 and "Nobody is here to be asked" in rejected.stderr
-        # It dies while it writes the chip; who has agreed is not asked again.
+        assert rejected.returncode == 1 and "There is no terminal to ask on" in rejected.stderr
+        # Killed while writing the chip. The next run does not ask for confirmation again.
         killed = bench.run(*words, "--yes", kill_at=15)
         assert killed.returncode == -9 and "writing MicroPython" in killed.stderr
         boards.kill("board1")
@@ -132,44 +135,44 @@ def test_a_board_that_ran_something_else_is_saved_and_erased(boards, tmp_path, s
         assert "/lib/lamp.py" not in board.files()
 
 
-def test_a_board_that_does_not_start_gets_the_official_micropython_back(boards, tmp_path, small):
+def test_official_micropython_is_restored_if_the_board_fails_to_boot(boards, tmp_path, small):
     file = tmp_path / "cluster.toml"
     with Bench(boards, 1, small, is_broken=True) as bench:
         done = bench.run("flash", "--all", "--image", small, "--cluster", file)
         assert done.returncode == 1 and "which has the official MicroPython again" in done.stderr
         start, application = images.Image(ESP32, small.read_bytes()).application
         assert bench.loaders["board1"].flash[start : start + len(application)] == application
-    (said,) = Path(re.search(r"What it said is in (\S+):", done.stderr)[1]).iterdir()
-    # On Windows 10, COM3.txt is the port, and no file.
-    assert said.name == "port-%s.txt" % Path(boards.port("board1")).name
+    (console_log,) = Path(re.search(r"Its console output is in (\S+):", done.stderr)[1]).iterdir()
+    # On Windows 10, COM3.txt names the port, not a file.
+    assert console_log.name == "port-%s.txt" % Path(boards.port("board1")).name
     assert not file.exists()
 
 
-def test_a_board_that_forgot_all_joins_and_then_the_end(monkeypatch):
-    """It is no founder any more. Of a cluster that is destroyed, nothing is left."""
+def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch):
+    """A wiped board no longer counts as an initial voter."""
     with VirtualCluster("ended", 3) as demo:
         file = demo.boards.directory / "cluster.toml"
         names = [demo.board(node) for node in (1, 2, 3)]
-        there = [Port(demo.boards.port(name)) for name in (*names, "collector")]
+        connected_ports = [Port(demo.boards.port(name)) for name in (*names, "collector")]
         with Link.to(demo.cluster) as link:
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
-            with serial.SerialBoard(there[2].name) as board:
+            with serial.SerialBoard(connected_ports[2].name) as board:
                 provision.forget(board)
-            assert flash.Flasher(file, FakeReporter()).run(there[2:3])
+            assert flash.Flasher(file, FakeReporter()).run(connected_ports[2:3])
             assert ClusterConfig.load(file).boards[2].has_forgotten
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[1] == 7
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
-        done = CliRunner().invoke(cli.app, [*words, "--port", there[0].name])
+        done = CliRunner().invoke(cli.app, [*words, "--port", connected_ports[0].name])
         assert done.exit_code == 1 and "nodes 2, 3, the collector still remember it" in done.output
-        monkeypatch.setattr(ports, "find", lambda: there[1:])
+        monkeypatch.setattr(ports, "find", lambda: connected_ports[1:])
         assert CliRunner().invoke(cli.app, words).exit_code == 0
         assert not file.exists()
         for name in names:
             demo.boards.wait_for(name, "there is no config.json")
 
 
-# Where it may die, of the steps of a run: writes to the chip, and commands to the board.
+# The steps at which a run can be killed: writes to the chip, and commands to the board.
 POINTS = range(1, 25)
 
 
@@ -185,18 +188,20 @@ def test_a_run_that_was_killed_is_completed_by_the_next(boards, tmp_path, small,
         assert "writing" not in again.stderr and "(0 files sent)" in again.stderr, again.stderr
     assert "node 1, up" in done.stderr
     assert ClusterConfig.load(file).nodes == [1]
-    # Nothing is left of the first run.
+    # The first run left no temporary files.
     with serial.SerialBoard(boards.port("board1")) as board:
         assert not [path for path in board.files() if path.endswith(".new")]
 
 
-# --- what goes wrong is one line that says what to do ---
+# --- each failure is reported in one line that says what to do ---
 
 
 @pytest.fixture
 def mock():
-    """A bootloader as `mock(chip)`; its Port. One that is there `once` lets nobody connect again,
-    and waits for whoever is connected."""
+    """Provide `mock(chip)`, which starts a mock bootloader and returns its Port.
+
+    With `once`, it accepts only one connection, and waits for that client.
+    """
     from esp32_mock_bootloader.session import Session
 
     sessions = []
@@ -212,8 +217,7 @@ def mock():
 
 
 class FakeReporter:
-    """Stands for tools.boards.reporter.ConsoleReporter: `lines` is what was said; it agrees to
-    `agrees`."""
+    """A fake ConsoleReporter that records its output in `lines`, and answers with `agrees`."""
 
     def __init__(self, agrees=True):
         self.lines = []
@@ -232,14 +236,16 @@ class FakeReporter:
 
 
 @pytest.mark.parametrize("name", ["esp8266", "esp32h2", "esp32p4"])
-def test_a_chip_that_it_does_not_run_on_is_rejected(mock, name):
-    with pytest.raises(BoardError, match="which raftnow does not run on: take one with ESP32,"):
+def test_unsupported_chip_is_rejected(mock, name):
+    with pytest.raises(BoardError, match="which raftnow does not support: use one with ESP32,"):
         Chip(mock(name))
 
 
-def test_a_real_port_is_written_through_esptool_s_own_program(mock, monkeypatch, small):
-    """All but the reset lines, and reading: the mock takes that program, and another speed, but
-    gives up a read when a busy host is silent for 50 ms."""
+def test_real_port_is_written_through_the_esptool_stub(mock, monkeypatch, small):
+    """Covers the stub and the baud rate change, but not the reset lines or reads.
+
+    The mock aborts a read if a busy host pauses for 50 ms.
+    """
     url = mock("esp32", once=True).loader
     detect = chip.esptool.detect_chip
 
@@ -289,8 +295,8 @@ def test_a_small_flash_is_rejected(mock, monkeypatch):
         Chip(mock("esp32"))
 
 
-def test_a_port_where_nobody_answers(monkeypatch):
-    """Something is there, but no ESP32."""
+def test_unresponsive_port_is_reported(monkeypatch):
+    """The port opens, but no ESP32 is attached."""
     monkeypatch.setattr(chip, "_ATTEMPTS", 1)
     with socket.create_server(("127.0.0.1", 0)) as server:
         url = "socket://127.0.0.1:%d" % server.getsockname()[1]
@@ -299,7 +305,7 @@ def test_a_port_where_nobody_answers(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "told,why",
+    "error_args,why",
     [
         ((13, "could not open port"), "add yourself to the group"),
         ((16, "could not open port"), "another program uses"),
@@ -309,17 +315,17 @@ def test_a_port_where_nobody_answers(monkeypatch):
         (("FileNotFoundError(2, 'The system cannot find', None, 2)",), "is it plugged in"),
     ],
 )
-def test_a_port_that_cannot_be_opened(monkeypatch, told, why):
+def test_failure_to_open_a_port_is_explained(monkeypatch, error_args, why):
     def reject(*_, **__):
-        raise serial.serial.SerialException(*told)
+        raise serial.serial.SerialException(*error_args)
 
     monkeypatch.setattr(serial.serial, "serial_for_url", reject)
-    said = FakeReporter()
-    assert not flash.Flasher("none.toml", said).run([Port("/dev/ttyUSB0")])
-    assert len(said.lines) == 2 and why in said.lines[1]
+    reporter = FakeReporter()
+    assert not flash.Flasher("none.toml", reporter).run([Port("/dev/ttyUSB0")])
+    assert len(reporter.lines) == 2 and why in reporter.lines[1]
 
 
-def test_a_board_that_is_unplugged_while_it_is_written(small):
+def test_unplugging_during_a_write_is_reported(small):
     from esp32_mock_bootloader.session import Session
 
     with Session.foreground("esp32", exit_on_disconnect=False, timeout=None) as session:
@@ -332,7 +338,7 @@ def test_a_board_that_is_unplugged_while_it_is_written(small):
             loader.write(images.get(ESP32, small), False, unplug)
 
 
-def test_a_board_whose_port_has_another_name_after_it_was_written(monkeypatch):
+def test_renamed_port_is_found_by_its_usb_location(monkeypatch):
     port = Port("/dev/cu.usbmodem1101", location="1-1.1")
     others = [Port("/dev/cu.usbserial-7", location="1-2"), Port("/dev/cu.usbmodem12345")]
     monkeypatch.setattr(ports, "find", lambda: others)
@@ -343,21 +349,23 @@ def test_a_board_whose_port_has_another_name_after_it_was_written(monkeypatch):
     assert port.name == "/dev/cu.usbmodem1234561"
 
 
-def test_which_board_is_asked_for(monkeypatch):
-    there = []
-    monkeypatch.setattr(ports, "find", lambda: there)
+def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
+    connected_ports = []
+    monkeypatch.setattr(ports, "find", lambda: connected_ports)
     with pytest.raises(BoardError, match="no board found: plug one in") as rejected:
         ports.choose(None, True)
     head, page = re.search("'(.*)' in (.*)$", str(rejected.value)).groups()
     assert "\n## %s\n" % head in (ROOT / page).read_text()
-    there += [Port("/dev/ttyUSB0"), Port("/dev/ttyUSB1")]
-    with pytest.raises(BoardError, match="there are 2 boards .*: say --all, or which with --port"):
+    connected_ports += [Port("/dev/ttyUSB0"), Port("/dev/ttyUSB1")]
+    with pytest.raises(
+        BoardError, match="there are 2 boards .*: pass --all, or select one with --port"
+    ):
         ports.choose(None, False)
-    assert ports.choose(None, True) == there
-    assert ports.choose(["/dev/ttyUSB1"], False) == there[1:]
+    assert ports.choose(None, True) == connected_ports
+    assert ports.choose(["/dev/ttyUSB1"], False) == connected_ports[1:]
 
 
-def test_a_board_that_was_used_before_is_erased_only_if_a_person_agrees(mock, small, monkeypatch):
+def test_used_board_is_erased_only_after_confirmation(mock, small, monkeypatch):
     monkeypatch.setattr(flash, "firmware_image", lambda official: official)
     port = mock("esp32")
     before = Chip(port)
@@ -376,7 +384,7 @@ def test_a_board_that_was_used_before_is_erased_only_if_a_person_agrees(mock, sm
 
 @pytest.fixture
 def earlier_layout(mock, monkeypatch):
-    """(Port, Chip) of a board with an earlier table of ours, and data at the present addresses."""
+    """(Port, Chip) of a board with an old raftnow table, and data at the current addresses."""
     monkeypatch.setattr(flash, "firmware_image", lambda official: official)
     port = mock("esp32")
     board = Chip(port)
@@ -390,22 +398,22 @@ def earlier_layout(mock, monkeypatch):
 
 def test_flash_erases_stale_data_of_an_earlier_layout_after_asking(earlier_layout, small):
     port, board = earlier_layout
-    said = FakeReporter()
-    flash.Flasher("none.toml", said, small)._write(port, board, is_saved=True)
-    assert "has an earlier partition table of raftnow" in said.lines[0]
+    reporter = FakeReporter()
+    flash.Flasher("none.toml", reporter, small)._write(port, board, is_saved=True)
+    assert "has an earlier partition table of raftnow" in reporter.lines[0]
     assert board.holds(*images.get(ESP32, small).table)
     assert all(board.holds(address, b"\xff" * len(STALE)) for address in DATA_ADDRESSES)
 
 
 def test_update_never_erases_a_journal(earlier_layout, small, monkeypatch):
-    """With --yes, it would erase one voter after the other."""
+    """Otherwise, with --yes, it would erase one voter after another."""
     port, board = earlier_layout
     monkeypatch.setattr(flash, "SerialBoard", lambda name: contextlib.nullcontext())
     monkeypatch.setattr(
         provision, "identify", unittest.mock.Mock(side_effect=serial.NotRunning(""))
     )
     monkeypatch.setattr(flash, "Chip", lambda port: contextlib.nullcontext(board))
-    monkeypatch.setattr(flash, "_awake", lambda port: pytest.fail("the board was written"))
+    monkeypatch.setattr(flash, "_connect", lambda port: pytest.fail("the board was written"))
     with pytest.raises(BoardError, match="earlier partition table.*'raftnow flash'"):
         flash.Flasher("none.toml", FakeReporter(), small).update(port)
     assert all(board.holds(address, STALE) for address in DATA_ADDRESSES)
@@ -415,21 +423,21 @@ def test_update_never_erases_a_journal(earlier_layout, small, monkeypatch):
 def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
     earlier_layout, small, tmp_path, is_stale
 ):
-    """Plain esptool leaves stale data there if it writes our image over another layout."""
+    """Plain esptool leaves stale data there when it writes our image over another layout."""
     port, board = earlier_layout
     board._write(*images.get(ESP32, small).table)
     if not is_stale:
         virtual_image.create(tmp_path / "flash", {"/main.py": "pass"})  # formatted by MicroPython
         start = partitions.JOURNAL.end
         board._write(start, (tmp_path / "flash").read_bytes()[start:][: len(STALE)])
-    said = FakeReporter()
-    flash.Flasher("none.toml", said, small)._write(port, board, is_saved=False)
-    assert ("has a damaged file system" in said.lines[0]) == is_stale
+    reporter = FakeReporter()
+    flash.Flasher("none.toml", reporter, small)._write(port, board, is_saved=False)
+    assert ("has a damaged file system" in reporter.lines[0]) == is_stale
     assert board.holds(partitions.JOURNAL.address, STALE) != is_stale
     assert board.can_mount()
 
 
-def test_a_setting_that_no_board_takes_is_named_before_any_gets_it(tmp_path):
+def test_invalid_setting_is_rejected_before_any_board_is_provisioned(tmp_path):
     file = tmp_path / "cluster.toml"
     ClusterConfig.create("garden", [], settings={"led": 99}).save(file)
     before = file.read_bytes()
@@ -439,7 +447,7 @@ def test_a_setting_that_no_board_takes_is_named_before_any_gets_it(tmp_path):
     assert file.read_bytes() == before
 
 
-def test_neighbours_clusters_have_names_and_networks_of_their_own(tmp_path):
+def test_new_clusters_get_distinct_names_and_ssids(tmp_path):
     board = provision.BoardIdentity("0123456789ab", "")
     mine, other = (
         flash.Flasher(tmp_path / name, FakeReporter())._assign([board])
@@ -450,7 +458,7 @@ def test_neighbours_clusters_have_names_and_networks_of_their_own(tmp_path):
 
 @pytest.fixture
 def flashed_cluster(boards, tmp_path):
-    """A cluster file in which node 1 has an entry, and that board's Port: it runs our firmware."""
+    """A cluster file that lists node 1, and the Port of that board, which runs the firmware."""
     boards.add("board1", modules=modules())
     boards.start("board1")
     entry = BoardEntry(boards.mac("board1").hex(), "node", 1, is_ready=True)
@@ -459,24 +467,24 @@ def flashed_cluster(boards, tmp_path):
     return file, Port(boards.port("board1"))
 
 
-def test_a_member_becomes_the_collector_if_the_others_can_do_without_it(flashed_cluster):
-    """Who has flashed all four boards at once has none left for the collector."""
+def test_node_becomes_the_collector_only_if_the_cluster_can_spare_it(flashed_cluster):
+    """A user who flashed all four boards as nodes has none left for the collector."""
     file, port = flashed_cluster
     with pytest.raises(BoardError, match="this is node 1, and the cluster needs it"):
         flash.Flasher(file, FakeReporter(), role="collector").run([port])
     cluster = ClusterConfig.load(file)
     cluster.boards += [BoardEntry("0123456789a%d" % node, "node", node) for node in (2, 3)]
     cluster.save(file)
-    said = FakeReporter()
-    assert flash.Flasher(file, said, role="collector").run([port])
-    assert any("Should it leave, and become the collector?" in line for line in said.lines)
+    reporter = FakeReporter()
+    assert flash.Flasher(file, reporter, role="collector").run([port])
+    assert any("Should it leave, and become the collector?" in line for line in reporter.lines)
     with serial.SerialBoard(port.name) as board:
         assert provision.config_of(board)["role"] == "collector"
     listed = {(board.role, board.id) for board in ClusterConfig.load(file).boards}
     assert listed == {("node", 2), ("node", 3), ("collector", 0)}
 
 
-def test_all_members_at_once_do_not_become_collectors(tmp_path):
+def test_flashing_several_nodes_as_collectors_converts_none(tmp_path):
     file = tmp_path / "cluster.toml"
     identities = [provision.BoardIdentity("0123456789a%d" % number, "") for number in range(3)]
     flash.Flasher(file, FakeReporter())._assign(identities)
@@ -484,21 +492,19 @@ def test_all_members_at_once_do_not_become_collectors(tmp_path):
     assert [board.role for board in ClusterConfig.load(file).boards] == ["node"] * 3
 
 
-def test_a_cluster_is_given_up_only_if_no_board_remembers_it(flashed_cluster, boards):
+def test_cluster_is_reported_lost_only_if_no_board_remembers_it(flashed_cluster, boards):
     file, port = flashed_cluster
-    said = FakeReporter()
-    assert not flash.Flasher(file, said).run([port])
-    assert "no board is left that remembers this cluster" in said.lines[-1]
-    # Another board has let it in since.
+    reporter = FakeReporter()
+    assert not flash.Flasher(file, reporter).run([port])
+    assert "no board is left that remembers this cluster" in reporter.lines[-1]
+    # Simulate that the node has since been admitted to the cluster.
     with serial.SerialBoard(port.name) as board:
         board.run("import esp32; n = esp32.NVS('raftnow'); n.set_i32('joined', 1); n.commit()")
     assert flash.Flasher(file, FakeReporter()).run([port])
 
 
-def test_a_board_that_never_got_its_config_does_not_begin_the_cluster(
-    flashed_cluster, boards, tmp_path
-):
-    """Else all others would wait for it for ever."""
+def test_unprovisioned_board_is_not_an_initial_voter(flashed_cluster, boards, tmp_path):
+    """Otherwise the other nodes would wait for it forever."""
     _, port = flashed_cluster
     with serial.SerialBoard(port.name) as board:
         board.write("/config.json", b'{"cluster": "the neighbour\'s"}')
@@ -515,34 +521,32 @@ def test_a_board_that_never_got_its_config_does_not_begin_the_cluster(
         assert provision.config_of(board)["voters"] == []
 
 
-def test_two_runs_at_the_same_time_make_one_cluster(boards, tmp_path):
-    """The second one begins and ends while the first one is about to give its board a config."""
+def test_concurrent_runs_create_one_cluster(boards, tmp_path):
+    """The second run starts and finishes just before the first provisions its board."""
     for name in ("board1", "board2"):
         boards.add(name, modules=modules())
         boards.start(name)
-    there = [Port(boards.port(name)) for name in ("board1", "board2")]
+    connected_ports = [Port(boards.port(name)) for name in ("board1", "board2")]
     file = tmp_path / "cluster.toml"
     run = flash.Flasher(file, FakeReporter())
     provision_one = run._provision
 
     def late(*which):
-        assert flash.Flasher(file, FakeReporter()).run(there[1:])
+        assert flash.Flasher(file, FakeReporter()).run(connected_ports[1:])
         return provision_one(*which)
 
     run._provision = late
-    assert run.run(there[:1])
+    assert run.run(connected_ports[:1])
     cluster = ClusterConfig.load(file)
     assert [(board.id, board.is_ready) for board in cluster.boards] == [(1, True), (2, True)]
     voters = []
-    for port in there:
+    for port in connected_ports:
         with serial.SerialBoard(port.name) as board:
             voters.append(provision.config_of(board)["voters"])
     assert cluster.nodes == [2] and voters == [[], [2]]
 
 
-def test_a_cable_that_is_out_for_a_moment_says_nothing_of_the_cluster(
-    flashed_cluster, boards, monkeypatch
-):
+def test_brief_disconnect_does_not_mark_a_board_as_wiped(flashed_cluster, boards, monkeypatch):
     file, port = flashed_cluster
 
     def pulled(board):
@@ -551,20 +555,18 @@ def test_a_cable_that_is_out_for_a_moment_says_nothing_of_the_cluster(
 
     config_of = provision.config_of
     monkeypatch.setattr(provision, "config_of", pulled)
-    said = FakeReporter()
-    assert not flash.Flasher(file, said).run([port])
-    assert "is gone: plug it in again" in said.lines[-1]
+    reporter = FakeReporter()
+    assert not flash.Flasher(file, reporter).run([port])
+    assert "is gone: plug it in again" in reporter.lines[-1]
     assert not ClusterConfig.load(file).boards[0].has_forgotten
 
 
-def test_a_board_that_takes_the_key_of_another_one_meanwhile_is_not_taken_for_it(
-    flashed_cluster, boards
-):
+def test_board_swapped_at_a_port_is_not_provisioned_as_the_original(flashed_cluster, boards):
     file, port = flashed_cluster
     boards.add("board2", modules=modules())
     boards.start("board2")
-    said = FakeReporter()
-    run = flash.Flasher(file, said)
+    reporter = FakeReporter()
+    run = flash.Flasher(file, reporter)
     assign = run._assign
 
     def swap(identities):
@@ -572,12 +574,12 @@ def test_a_board_that_takes_the_key_of_another_one_meanwhile_is_not_taken_for_it
         return assign(identities)
 
     run._assign = swap
-    assert not run.run([port]) and "another board is at" in said.lines[-1]
+    assert not run.run([port]) and "another board is at" in reporter.lines[-1]
     with serial.SerialBoard(port.name) as board:
         assert "/config.json" not in board.files()
 
 
-def test_a_board_does_not_choose_where_its_files_are_saved(tmp_path):
+def test_path_traversal_in_a_board_backup_is_rejected(tmp_path):
     class Thief:
         port = "/dev/ttyX"
 

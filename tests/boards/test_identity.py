@@ -14,7 +14,7 @@ MACS = {"A": bytes.fromhex("543204aabb01"), "B": bytes.fromhex("543204aabb02")}
 
 @pytest.fixture
 def batch(tmp_path):
-    """Two boards with an ESP32-C6 of one batch, at their prompt: they have no config."""
+    """Two ESP32-C6 boards from one batch. They have no config, so they stay at the REPL."""
     with VirtualBoards(tmp_path) as boards:
         for name, mac in MACS.items():
             boards.add(name, mac=mac, files=start_files(), modules=modules(), has_eui64=True)
@@ -25,7 +25,7 @@ def batch(tmp_path):
 
 def test_boards_of_one_batch_have_different_identities(batch):
     said = {batch.ask(name, "import machine; machine.unique_id()") for name in MACS}
-    assert len(said) == 1, "the fake must be as poor as the chip"
+    assert len(said) == 1, "the fake must reproduce the chip's duplicate ids"
     line = "from raftnow.firmware.membership.identity import ChipIdentity; ChipIdentity().chip"
     assert len({batch.ask(name, line) for name in MACS}) == 2
     for name, mac in MACS.items():

@@ -1,4 +1,4 @@
-"""Where we get official images of MicroPython."""
+"""Loading, downloading and caching of official MicroPython images."""
 
 import io
 import ssl
@@ -23,7 +23,7 @@ def test_an_image_can_be_a_file(tmp_path):
 
 @pytest.fixture
 def online(monkeypatch, tmp_path):
-    """{address: bytes, or an OSError} of what can be downloaded. The cache is empty."""
+    """A fake network, as {URL: bytes or OSError}, with an empty cache."""
     there = {}
 
     def urlopen(url, timeout):
@@ -47,12 +47,12 @@ def test_the_official_release_is_downloaded_once(online):
     with pytest.raises(BoardError, match="go online, or fetch ESP32_GENERIC-.*--image"):
         images.get(ESP32)
     text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
-    online[url] = URLError(ssl.SSLCertVerificationError(1, text))  # of many Macs
+    online[url] = URLError(ssl.SSLCertVerificationError(1, text))  # common on Macs
     with pytest.raises(BoardError, match="local issuer.*open 'Install Certificates.command'"):
         images.get(ESP32)
 
 
-def test_a_full_disk_is_no_reason_to_stop(online, monkeypatch, tmp_path):
+def test_download_succeeds_even_if_the_cache_is_not_writable(online, monkeypatch, tmp_path):
     online[images.URL + IMAGE.name] = IMAGE.read_bytes()
     (tmp_path / "file").touch()
     monkeypatch.setattr(images, "CACHE", tmp_path / "file" / "cache")

@@ -29,7 +29,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             done = CliRunner().invoke(cli.app, ["measure", *words])
             assert done.exit_code == 0, done.output
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
-            assert reading.values[2] == 34, "the journal is as it was"
+            assert reading.values[2] == 34, "the journal is unchanged"
     (file,) = (tmp_path / measure.FOLDER).glob("measured-*.json")
     text = file.read_text()
     assert demo.cluster.secret.hex() not in text and demo.cluster.password not in text
@@ -44,13 +44,13 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     assert sum(heard for _, heard, *_ in radio.values()) > 1000
 
 
-def test_a_power_cut_while_a_board_is_measured_costs_no_journal():
+def test_power_cut_during_a_measurement_preserves_the_journal():
     with VirtualCluster("cut", nodes=1) as demo, Link.to(demo.cluster) as link:
         assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
         name = demo.board(1)
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
-            board.run("ring_storage.RingStorage._erase = None")  # the last step: it never comes
+            board.run("ring_storage.RingStorage._erase = None")  # skip the final erase
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
         assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
@@ -59,7 +59,7 @@ def test_a_power_cut_while_a_board_is_measured_costs_no_journal():
             assert "(" in board.run("print(flash_us(256))")
 
 
-def test_a_board_without_our_firmware_is_named(tmp_path):
+def test_board_without_the_firmware_is_reported(tmp_path):
     with VirtualBoards(tmp_path) as boards:
         boards.add("new")
         boards.start("new")

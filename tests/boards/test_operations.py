@@ -34,7 +34,7 @@ from tests.waiting import WAIT_S
 VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
 
 
-def test_a_full_store_is_turned_into_another():
+def test_restore_into_a_full_store_deletes_old_keys_first():
     """There is no space for both, so old values must be deleted first."""
     store = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
     for text, command in backup.changes(dict(store.values), VALUES):
@@ -42,8 +42,8 @@ def test_a_full_store_is_turned_into_another():
     assert store.values == VALUES and backup.changes(VALUES, VALUES) == []
 
 
-class Wire:
-    """A link to one node, which breaks after so many commands."""
+class FakeLink:
+    """A fake link to one node, which fails after `commands` commands."""
 
     def __init__(self, values, commands=0):
         self.store = holding(values)
@@ -67,7 +67,7 @@ def reads(monkeypatch):
 
 
 def saved(path, values):
-    backup.save(backup.take(Wire(values), ClusterConfig("garden", b"k" * 32, [1])), path)
+    backup.save(backup.take(FakeLink(values), ClusterConfig("garden", b"k" * 32, [1])), path)
     return path
 
 
@@ -75,11 +75,11 @@ def test_a_backup_is_read_back(tmp_path, reads):
     path = saved(tmp_path / "x", VALUES)
     assert backup.load(path) == VALUES
     assert path.stat().st_mode & 0o777 == 0o600
-    with pytest.raises(BoardError, match="exists already: choose another name"):
+    with pytest.raises(BoardError, match="already exists: choose another name"):
         saved(path, VALUES)
 
 
-def test_a_damaged_backup_is_not_taken(tmp_path, reads):
+def test_damaged_backup_is_rejected(tmp_path, reads):
     path = saved(tmp_path / "x", [1, 2, 3])
     whole = path.read_text()
     for broken in (
@@ -100,15 +100,15 @@ def test_a_damaged_backup_is_not_taken(tmp_path, reads):
     assert backup.load(path) == {0: 1, 1: 2, 2: 4}, "edited, as Notepad saves it"
 
 
-def test_an_interrupted_restore_is_started_again(reads):
+def test_interrupted_restore_resumes(reads):
     wanted = dict.fromkeys(range(30), 1)
-    node, told = Wire(dict.fromkeys(range(10, 40), 0), 11), []
+    node, output = FakeLink(dict.fromkeys(range(10, 40), 0), 11), []
     with pytest.raises(LinkError):
-        backup.restore(node, wanted, lambda: told.append(1))
-    assert len(told) == 11 and node.values != wanted
+        backup.restore(node, wanted, lambda: output.append(1))
+    assert len(output) == 11 and node.values != wanted
     node.commands = 100
-    backup.restore(node, wanted, lambda: told.append(1))
-    assert node.values == wanted and len(told) == 40
+    backup.restore(node, wanted, lambda: output.append(1))
+    assert node.values == wanted and len(output) == 40
 
 
 # --- status ---
@@ -117,8 +117,8 @@ COUNTS = {"lost_datagrams": 0, "wrong_secret_frames": 0, "is_rotating_secret": F
 ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
 
 
-def told(leader=1, members=ROLES, counts=COUNTS, **nodes):
-    """The status of a healthy cluster, with these changes of its nodes."""
+def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
+    """Return the status of a healthy cluster, with per-node overrides such as node2={...}."""
     model = Model()
     model.term, model.commit_index = 7, 100
     for node in ROLES:
@@ -130,11 +130,11 @@ def told(leader=1, members=ROLES, counts=COUNTS, **nodes):
 
 
 def test_a_healthy_cluster_has_no_problems():
-    found = told()
+    found = status_of()
     assert found["state"] == status.HEALTHY and found["problems"] == []
     assert (found["voters"], found["voters_reachable"], found["may_fail"]) == (3, 3, 1)
     assert [node["id"] for node in found["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
-    assert "node 1 leads, term 7, 3 of 3 voters heard, 1 more may fail" in "\n".join(
+    assert "node 1 leads, term 7, 3 of 3 voters reachable, 1 more may fail" in "\n".join(
         status.lines(found)
     )
 
@@ -143,13 +143,13 @@ def test_a_healthy_cluster_has_no_problems():
     "known,what",
     [
         ({"applied_index": 10}, "node 2 is 90 entries behind"),
-        ({"leader_rssi": -91}, "node 2 hears the leader badly (-91 dBm)"),
+        ({"leader_rssi": -91}, "node 2 has a weak signal from the leader (-91 dBm)"),
         ({"missed": 50}, "50 % of the frames of node 2"),
         ({"complaint": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
     ],
 )
 def test_problems_of_a_node_are_reported(known, what):
-    found = told(node2=known)
+    found = status_of(node2=known)
     assert found["state"] == status.DEGRADED
     assert [problem["what"][: len(what)] for problem in found["problems"]] == [what]
     assert json.loads(json.dumps(found)) == found
@@ -165,14 +165,16 @@ def test_an_error_of_an_app_is_reported_once_for_all_nodes():
             ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"],
         ),
     ):
-        problems = told(**{"node%d" % node: known for node, known in nodes.items()})["problems"]
+        problems = status_of(**{"node%d" % node: known for node, known in nodes.items()})[
+            "problems"
+        ]
         assert [problem["what"] for problem in problems] == what
 
 
 def test_a_flash_that_wears_out_is_reported():
     good = {"years": 0, "bad": 0, "sectors": 64}
     wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}
-    problems = told(**wear)["problems"]
+    problems = status_of(**wear)["problems"]
     assert [problem["what"] for problem in problems] == [
         "at this rate, the flash of node 2 wears out in a year or two",
         "2 of 64 flash sectors of node 3 are bad",
@@ -183,18 +185,18 @@ def test_a_flash_that_wears_out_is_reported():
     "known,what",
     [
         ({"silent": True}, "node 2, a voter, is silent"),
-        ({"leader": NOBODY}, "node 2 follows no leader: the others do not hear it"),
+        ({"leader": NOBODY}, "node 2 follows no leader: its frames do not reach the others"),
     ],
 )
-def test_if_a_voter_is_away_no_other_may_fail(known, what):
-    found = told(node2=known)
+def test_unavailable_voter_leaves_no_fault_tolerance(known, what):
+    found = status_of(node2=known)
     whats = [problem["what"] for problem in found["problems"]]
-    assert whats[0] == what and "with one less" in whats[1]
+    assert whats[0] == what and "one more failure loses the quorum" in whats[1]
     assert found["state"] == status.DEGRADED and found["may_fail"] == 0
 
 
-def test_a_simulated_node_without_power_can_be_switched_on():
-    found = told(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
+def test_status_explains_how_to_start_a_switched_off_simulated_node():
+    found = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
     assert found["problems"][0] == {
         "what": "node 2 is switched off",
         "do": "'raftnow fault start 2' switches it on",
@@ -202,19 +204,19 @@ def test_a_simulated_node_without_power_can_be_switched_on():
 
 
 def test_a_voter_that_follows_an_old_leader_does_not_count():
-    assert told(node2={"leader": 3})["may_fail"] == 0
+    assert status_of(node2={"leader": 3})["may_fail"] == 0
 
 
-def test_without_a_majority_it_is_down():
-    found = told(None, node2={"silent": True}, node3={"silent": True})
+def test_cluster_without_a_quorum_is_down():
+    found = status_of(None, node2={"silent": True}, node3={"silent": True})
     assert found["state"] == status.DOWN
     problem = found["problems"][0]
-    assert "1 of 3 voters are heard, 2 are needed" in problem["what"]
+    assert "1 of 3 voters are reachable, 2 are needed" in problem["what"]
     assert "cluster recover" in problem["do"]
 
 
 def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
-    """The frames of a recording have valid signatures, but only a real board answers."""
+    """Replayed frames authenticate, but only a live node can answer a request."""
     monkeypatch.setattr(status, "READ_S", 0.3)
     monkeypatch.setattr(status, "PART_S", 0.2)
     with DemoCluster(nodes=3) as cluster:
@@ -243,28 +245,28 @@ def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
 
 
 def test_a_cluster_that_does_not_report_its_members_is_degraded():
-    found = told(members={})
+    found = status_of(members={})
     assert found["state"] == status.DEGRADED
-    assert "does not say who the members are" in found["problems"][0]["what"]
+    assert "did not report the membership" in found["problems"][0]["what"]
 
 
 # --- radio ---
 
 
-def test_the_radio_report_says_what_to_do():
+def test_radio_report_gives_advice():
     links = [(1, 2, -50, 0.0), (2, 1, -88, 0.4), (3, 1, -60, None)]
-    told = list(radio.advice(links, [4], 0.3, 6))
-    assert [text[:11] for text in told] == ["node 4 does", "node 1 miss", "the cluster"]
+    output = list(radio.advice(links, [4], 0.3, 6))
+    assert [text[:11] for text in output] == ["node 4 does", "node 1 miss", "the cluster"]
     loud = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, 6))
     assert len(loud) == 1 and "move to channel 1 or 11" in loud[0]
     found = {"channel": 6, "airtime": 0.1, "nodes": [1, 2], "links": links, "advice": loud}
     found |= {"rate": "fast", "allows": radio.allowed_rate(links)}
     shown = "\n".join(radio.lines(found))
     assert "-88 dBm 40%" in shown and loud[0] in shown
-    assert "works here is 'far'; cluster.toml says 'fast'" in shown
+    assert "works here is 'far'; cluster.toml sets 'fast'" in shown
 
 
-def test_the_radio_report_says_which_rate_works():
+def test_radio_report_names_the_fastest_usable_rate():
     for weakest, rate in ((-60, "fast"), (-83, "fast"), (-84, "far"), (-89, "farthest")):
         assert radio.allowed_rate([(1, 2, -50, 0.0), (2, 1, weakest, 0.0)]) == rate
 
@@ -278,7 +280,7 @@ def raftnow(demo, *words):
 
 
 def write_and_read(demo):
-    for words, told in (
+    for words, output in (
         (("set", "lamp", "on"), "committed as entry"),
         (("set", "lamp", "off", "--if", "on"), "committed as entry"),
         (("set", "2", "22.0"), "committed as entry"),
@@ -288,7 +290,7 @@ def write_and_read(demo):
         (("delete", "x"), "committed as entry"),
     ):
         done = raftnow(demo, *words)
-        assert told in done.output and done.exit_code == ("committed" not in told), done.output
+        assert output in done.output and done.exit_code == ("committed" not in output), done.output
     read = json.loads(raftnow(demo, "get", "2", "--node", "2", "--json").stdout)
     assert read["nodes"]["2"]["value"] == -4
     watched = raftnow(demo, "watch", "--seconds", "2")
@@ -312,15 +314,15 @@ def test_backup_destroy_restore(tmp_path):
                     assert done.exit_code == 0, done.stderr
                 else:
                     rejected = raftnow(demo, "restore", str(saved))
-                    assert "say --yes" in str(rejected.exception)
-                    for told in ("has the values of the backup", "has these values already"):
+                    assert "pass --yes" in str(rejected.exception)
+                    for output in ("has the values of the backup", "has these values already"):
                         done = raftnow(demo, "restore", str(saved), "--yes")
-                        assert done.exit_code == 0 and told in done.stderr, done.stderr
+                        assert done.exit_code == 0 and output in done.stderr, done.stderr
                 values = backup.read(link)[1]
                 lives.append(values)
-            looked = raftnow(demo, "status", "--json")
-            assert looked.exit_code == 0, looked.stdout
-            assert json.loads(looked.stdout)["voters_reachable"] == 3
+            reported = raftnow(demo, "status", "--json")
+            assert reported.exit_code == 0, reported.stdout
+            assert json.loads(reported.stdout)["voters_reachable"] == 3
             if life == 0:
                 port = str(demo.boards.directory / "node2" / "port")
                 done = raftnow(demo, "update", "--port", port)
@@ -329,16 +331,19 @@ def test_backup_destroy_restore(tmp_path):
                 assert done.exit_code == 0 and "never crashed" in done.stdout, done.stderr
             if life == 1:
                 demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
-                told = json.loads(raftnow(demo, "radio", "--seconds", "5", "--json").stdout)
-                losses = {(sender, to): loss for sender, to, _, loss in told["links"]}
-                assert losses[2, 3] > 0.2 and losses[3, 2] < 0.1, told
-                assert 0 < told["airtime"] < 0.2 and "as others use channel 1" in told["advice"][0]
-                assert told["rate"] == told["allows"] == "fast"
+                output = json.loads(raftnow(demo, "radio", "--seconds", "5", "--json").stdout)
+                losses = {(sender, to): loss for sender, to, _, loss in output["links"]}
+                assert losses[2, 3] > 0.2 and losses[3, 2] < 0.1, output
+                assert (
+                    0 < output["airtime"] < 0.2
+                    and "interference on channel 1" in output["advice"][0]
+                )
+                assert output["rate"] == output["allows"] == "fast"
     assert lives == [VALUES, VALUES]
 
 
-class Connected:
-    """A board on USB, which has only a config."""
+class FakeBoard:
+    """A fake board on USB that has only a config."""
 
     def __init__(self, **config):
         self.config = config
@@ -347,20 +352,20 @@ class Connected:
         return json.dumps(self.config).encode()
 
 
-def test_only_the_node_with_the_newest_log_goes_on(tmp_path):
+def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
     found = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
     assert found.missing == [1, 3]
     for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
         with pytest.raises(BoardError, match="connect node 2"):
-            recovery.recover(cluster, tmp_path / "file", found, Connected(**config))
+            recovery.recover(cluster, tmp_path / "file", found, FakeBoard(**config))
     assert not (tmp_path / "file").exists(), "no generation was used up"
 
 
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
-def test_a_cluster_goes_on_without_its_majority():
-    """Three of five nodes are off; the other two go on; then the three come back."""
+def test_cluster_recovers_from_the_loss_of_its_majority():
+    """Three of five nodes fail, the other two recover the cluster, and the three rejoin."""
     with VirtualCluster("recovery", 5) as demo:
         path = demo.boards.directory / "cluster.toml"
         with Link.to(demo.cluster) as link:
@@ -373,15 +378,15 @@ def test_a_cluster_goes_on_without_its_majority():
         time.sleep(1.5)
         found = recovery.examine(demo.cluster)
         assert found.missing == [1, 2, 3] and len(list(recovery.warnings(found))) == 4
-        goes_on = found.goes_on[0]
-        port = demo.boards.port(demo.board(goes_on))
+        seed = found.seed[0]
+        port = demo.boards.port(demo.board(seed))
         done = raftnow(demo, "cluster", "recover", "--yes", "--port", port)
         assert done.exit_code == 0 and "leads generation 2" in done.stderr, done.stderr
         cluster = ClusterConfig.load(path)
-        ears = []
-        old = Link.to(demo.cluster, ears.append)
+        overheard = []
+        old = Link.to(demo.cluster, overheard.append)
         with old, Link.to(cluster) as link:
-            assert link.wait_leader(WAIT_S) == goes_on
+            assert link.wait_leader(WAIT_S) == seed
             backup.restore(link, VALUES | {2: 6}, lambda: None)
             for node in (1, 2, 3):
                 demo.boards.start(demo.board(node))
@@ -392,10 +397,10 @@ def test_a_cluster_goes_on_without_its_majority():
                 return [stores.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {2: 6}] * 5
 
             assert link.run(all_joined, WAIT_S), link.stores()
-            assert link.leader() == goes_on
-            members = link.read(goes_on, WAIT_S, part=MEMBERS).values
+            assert link.leader() == seed
+            members = link.read(seed, WAIT_S, part=MEMBERS).values
         assert {m[0]: (m[1], m[2]) for m in members} == {
-            n: (1, VOTER) if n == goes_on else (2, LEARNER) for n in range(1, 6)
+            n: (1, VOTER) if n == seed else (2, LEARNER) for n in range(1, 6)
         }
-        said = {one.message.type for one in ears if one.message is not None and not one.ours}
-        assert APPEND not in said, "nobody has led what is no more"
+        types = {one.message.type for one in overheard if one.message is not None and not one.ours}
+        assert APPEND not in types, "the old generation must not have a leader"

@@ -15,7 +15,7 @@ HASHES = b"".join(build.source_hashes().values())
 
 @pytest.fixture
 def root(tmp_path):
-    """A copy of our sources, which a test may change."""
+    """A copy of the source tree, which the test may modify."""
     for folder in build.FOLDERS:
         shutil.copytree(build.ROOT / folder, tmp_path / folder)
     shutil.copy(build.ROOT / "boot.py", tmp_path)
@@ -59,14 +59,14 @@ def test_a_change_that_needs_too_much_memory_cannot_be_sent_by_radio(root):
         patch.make(HASHES, root)
 
 
-def test_a_mistake_is_reported_with_its_line(root):
+def test_compile_error_is_reported_with_its_line(root):
     (root / "firmware/led.py").write_text("\nx = = 1\n")
     with pytest.raises(BoardError, match="firmware/led.py cannot be compiled(.|\n)*line 2"):
         patch.make(HASHES, root)
 
 
-def test_no_board_uses_a_patch_that_was_taken_back(monkeypatch):
-    """A user presses Ctrl-C before any board has restarted, and then takes the change back."""
+def test_reverted_patch_is_cleared_even_if_no_node_runs_it(monkeypatch):
+    """The user presses Ctrl-C before any node has restarted, and then reverts the change."""
     sent = []
     link = SimpleNamespace(
         present=lambda: [1, 2],

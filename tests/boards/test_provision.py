@@ -1,4 +1,4 @@
-"""Files are written to a board, and its cable may be pulled at any moment."""
+"""Provisioning of a board whose cable may be pulled at any moment."""
 
 import hashlib
 import json
@@ -12,8 +12,7 @@ START = {"/boot.py": b"begin()", "/main.py": b"start()"}
 
 
 class Cable:
-    """A board with its `content`, as tools.boards.serial.SerialBoard; pulled after `steps`
-    changes."""
+    """A fake SerialBoard with the files `content`, which is unplugged after `steps` changes."""
 
     port = "cable"
 
@@ -38,7 +37,7 @@ class Cable:
         self.steps -= 1
 
 
-def test_a_board_has_a_config_only_when_it_has_all_else(tmp_path):
+def test_config_is_written_only_after_all_other_files(tmp_path):
     (tmp_path / "app.py").write_text("async def main(cluster):\n    assert cluster\n")
     files = START | compiled_app(tmp_path / "app.py")
     for steps in range(10):
@@ -50,11 +49,11 @@ def test_a_board_has_a_config_only_when_it_has_all_else(tmp_path):
             assert CONFIG not in board.content or board.content.keys() >= files.keys()
     assert steps == 5 and board.content.keys() == {*files, CONFIG, "/notes.txt"}
     board.steps = -1
-    assert provision(board, files, {"id": 2}) == 1, "only what differs"
+    assert provision(board, files, {"id": 2}) == 1, "only changed files are sent"
     assert json.loads(board.content[CONFIG]) == {"id": 2}
 
 
-def test_an_app_with_a_mistake_is_rejected_with_its_line(tmp_path):
+def test_invalid_app_is_rejected_with_its_line(tmp_path):
     path = tmp_path / "lamp.py"
     with pytest.raises(BoardError, match="cannot read .*lamp.py: No such file"):
         compiled_app(path)

@@ -1,5 +1,4 @@
-"""`raftnow cluster rotate-secret`: a board was stolen, so the others get a new secret while they
-work."""
+"""`raftnow cluster rotate-secret`: a running cluster replaces the secret of a stolen board."""
 
 import threading
 import time
@@ -20,13 +19,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
 
 class BackgroundWriter(threading.Thread):
-    """A program that writes all the time. Nobody gives it the new secret."""
+    """A client that writes continuously, and is never handed the new secret directly."""
 
     def __init__(self, cluster):
         super().__init__()
         self._cluster = cluster
         self._over = threading.Event()
-        self.written = []  # when a write was committed
+        self.written = []  # the time of each commit
 
     def run(self):
         with Link.to(self._cluster) as link:
@@ -59,7 +58,7 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
             return CliRunner().invoke(cli.app, command)
 
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
-            # Node 4 is stolen when it has the next secret.
+            # Node 4 is stolen after it has received the next secret.
             for ports, lost, left in (
                 (["node4"], (), "new secret yet: 1, 2, 3."),
                 (["node1"], (4,), "new secret yet: 2, 3."),
@@ -86,5 +85,5 @@ def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
             assert link.run(lambda: {1, 2, 3} <= link.client.nodes.keys(), WAIT_S)
             for node in (1, 2, 3):
-                assert link.read(node, 10, STALE, COUNTS).values["secret"] > 0, "node 4 is heard"
+                assert link.read(node, 10, STALE, COUNTS).values["secret"] > 0, "node 4 is in range"
             assert 4 not in link.client.nodes

@@ -45,7 +45,7 @@ def mpremote(boards, *words):
     )
 
 
-def test_mpremote_resets_softly_and_hard(boards):
+def test_mpremote_can_soft_reset_and_hard_reset(boards):
     mpremote(boards, "exec", "import machine; machine.RTC().memory(b'kept')")
     begin = boards.log("board").stat().st_size
     assert mpremote(boards, "soft-reset").returncode == 0
@@ -60,7 +60,7 @@ def test_mpremote_resets_softly_and_hard(boards):
     )
 
 
-def test_a_board_s_files(boards):
+def test_files_can_be_written_listed_read_and_deleted(boards):
     data = bytes(range(256)) * 9
     with SerialBoard(boards.port("board")) as board:
         board.run("import os; os.mkdir('/a')")
@@ -77,10 +77,10 @@ def test_a_board_s_files(boards):
         assert UP in board.wait_for(UP)
         board.files()
         begin = boards.log("board").stat().st_size
-    boards.wait_for("board", UP, start=begin)  # leaving has started the firmware again
+    boards.wait_for("board", UP, start=begin)  # leaving the block restarted the firmware
 
 
-def test_a_full_flash_is_named_and_keeps_the_old_file(boards):
+def test_full_flash_is_reported_and_keeps_the_old_file(boards):
     with SerialBoard(boards.port("board")) as board:
         board.write("/data", b"old")
         board.run("filler = open('/filler', 'wb')")
@@ -95,7 +95,7 @@ def test_a_full_flash_is_named_and_keeps_the_old_file(boards):
         board.delete("/filler")
 
 
-def test_half_an_answer_is_named(boards, monkeypatch):
+def test_truncated_response_is_reported(boards, monkeypatch):
     with SerialBoard(boards.port("board")) as board:
         board.stop()
         with monkeypatch.context() as patch:
@@ -108,7 +108,7 @@ def test_half_an_answer_is_named(boards, monkeypatch):
                 board.run("1 + 1")
 
 
-def test_a_cable_that_is_pulled_is_named(boards):
+def test_unplugged_cable_is_reported(boards):
     with pytest.raises(BoardError, match="is gone: plug it in again"):
         with SerialBoard(boards.port("board")) as board:
             board.run("1 + 1")
@@ -118,7 +118,7 @@ def test_a_cable_that_is_pulled_is_named(boards):
         assert board.run("print(1 + 1)") == "2\n"
 
 
-def test_only_one_program_has_the_port(boards):
+def test_port_is_opened_exclusively(boards):
     with SerialBoard(boards.port("board")):
         with pytest.raises(BoardError, match="another program"):
             SerialBoard(boards.port("board"))
@@ -126,28 +126,28 @@ def test_only_one_program_has_the_port(boards):
         SerialBoard("/dev/ttyNOSUCH0")
 
 
-def test_a_slow_start_is_no_silence(boards):
+def test_slow_boot_is_not_mistaken_for_an_unresponsive_board(boards):
     boards.add("slow", files={"/boot.py": "import time; time.sleep(4)", "/data": "mine"})
     boards.start("slow")
     with SerialBoard(boards.port("slow")) as board:
         assert board.read("/data") == b"mine"
 
 
-def test_answers_to_an_earlier_attempt_are_read_over(boards, monkeypatch):
+def test_late_responses_to_an_earlier_attempt_are_discarded(boards, monkeypatch):
     monkeypatch.setattr(serial, "_ATTEMPTS", (False,))
     monkeypatch.setattr(serial, "_STOPPED_S", 0)
     with SerialBoard(boards.port("board")) as board:
         board.run("")
         board._is_stopped = False
         pid = boards.pid("board")
-        os.kill(pid, signal.SIGSTOP)  # it is slow
+        os.kill(pid, signal.SIGSTOP)  # simulate a slow board
         board._transport.serial.write(b"\r\x01")
         threading.Timer(1, os.kill, (pid, signal.SIGCONT)).start()
         assert board.run("print(1 + 1)") == "2\n"
 
 
-def test_a_chip_with_nothing_on_it_is_asked_only_once():
-    """Its ROM says that there is nothing to start."""
+def test_blank_chip_is_probed_only_once():
+    """Its ROM reports that there is no bootable image."""
     chip, port = pty.openpty()
     tty.setraw(port)
     heard, is_over = [], threading.Event()
@@ -161,7 +161,7 @@ def test_a_chip_with_nothing_on_it_is_asked_only_once():
     rom = threading.Thread(target=start)
     rom.start()
     try:
-        with pytest.raises(serial.NotRunning, match="no program on the board"):
+        with pytest.raises(serial.NotRunning, match="no firmware on the board"):
             SerialBoard(os.ttyname(port)).stop()
     finally:
         is_over.set()

@@ -33,7 +33,7 @@ def test_other_commands_reach_it(demo):
     file = ["--cluster", str(demo.cluster.path)]
     assert "committed" in said("set", "2", "34", *file)
     assert "34" in said("get", *file)
-    assert "3 of 3 voters heard" in said("status", *file)
+    assert "3 of 3 voters reachable" in said("status", *file)
     assert "node 3  app.py" in said("app", *file)
     assert "node 2: done" in said("fault", "pause", "2", "300", "ms", *file)
 

@@ -1,4 +1,4 @@
-"""Apps on virtual boards: the examples, and apps that fail, block or take all memory."""
+"""Apps on virtual boards: the examples, and apps that fail, block or exhaust memory."""
 
 import re
 
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
 EXAMPLES = ROOT / "examples"
 KEPT = {"snapshot_entries": 4, "keep_entries": 1}
-# Printed on the console, as a test cannot read a fake pin.
+# Prints state on the console, because a test cannot read a fake pin.
 REPORTS = """
 
 import asyncio
@@ -49,7 +49,7 @@ class ClusterWithApp(VirtualCluster):
         super().__init__("test-apps", nodes=3, app=source, **options)
 
     def link(self):
-        """A new Link each time: one that is not read all the time would lose frames."""
+        """Return a new Link. One that is not polled continuously would lose frames."""
         return Link.to(self.cluster)
 
     def leader(self):
@@ -66,9 +66,9 @@ class ClusterWithApp(VirtualCluster):
         return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
 
     def now(self, node):
-        """The last value that the app has reported."""
-        said = re.findall(r"^NOW (.*)\n", self.console(node), re.M)
-        return said[-1] if said else None
+        """Return the last value that the app has reported."""
+        printed = re.findall(r"^NOW (.*)\n", self.console(node), re.M)
+        return printed[-1] if printed else None
 
     def commits(self, node, index, value):
         with self.link() as link:
@@ -120,12 +120,12 @@ def test_a_button_on_any_board_raises_the_set_point_of_all():
         ' Pin(BUTTON).value(1); now = "pressed"'
     )
     with ClusterWithApp(source) as running:
-        # Each board's finger presses again and again; a press before there is a leader is told.
+        # Every node presses its button repeatedly; a press without a leader reports an error.
         for node in running.cluster.nodes:
             running.wait_for(node, "set-point 6")
 
 
-def test_if_the_board_that_measures_fails_another_one_measures():
+def test_standby_resumes_measuring_when_the_active_node_fails():
     source = (EXAMPLES / "standby.py").read_text().replace("PERIOD_S = 1", "PERIOD_S = 0.2")
     with ClusterWithApp(source + REPORTS % "now = await cluster.get(COUNT, 0)") as running:
         leader = running.leader()
@@ -136,24 +136,24 @@ def test_if_the_board_that_measures_fails_another_one_measures():
         eventually(lambda: int(running.now(other)) >= before + 5)
 
 
-def test_all_boards_blink_together_and_a_restarted_one_joins_in():
+def test_all_nodes_blink_in_sync_including_a_restarted_one():
     report = REPORTS % "now = cluster.clock_ms() // HALF_MS"
     with ClusterWithApp((EXAMPLES / "blink.py").read_text() + report) as running:
         nodes = list(running.cluster.nodes)
         other = next(node for node in nodes if node != running.leader())
 
         def is_in_step():
-            said = {running.now(node) for node in nodes}
-            return len(said) == 1 and None not in said
+            printed = {running.now(node) for node in nodes}
+            return len(printed) == 1 and None not in printed
 
         eventually(is_in_step)
         halves = int(running.now(other))
-        running.boards.restart(running.board(other))  # its own clock starts again
+        running.boards.restart(running.board(other))  # its local clock restarts
         eventually(lambda: running.boots()[other - 1] == 2)
         eventually(lambda: int(running.now(other)) > halves and is_in_step())
 
 
-def test_a_standby_that_sleeps_shows_what_was_set_meanwhile():
+def test_sleeping_node_sees_values_written_during_its_sleep():
     source = (EXAMPLES / "sleeper.py").read_text().replace("60_000", "1000")
     with ClusterWithApp("async def main(cluster):\n    pass\n") as running:
         running.leader()
@@ -168,7 +168,7 @@ def test_a_standby_that_sleeps_shows_what_was_set_meanwhile():
         assert "crash" not in running.console(4)
 
 
-def test_the_rooms_of_a_house_reach_the_goal():
+def test_house_example_brings_every_room_to_the_target():
     source = (EXAMPLES / "house.py").read_text().replace("PERIOD_S = 2", "PERIOD_S = 0.1")
     with ClusterWithApp(source) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
@@ -179,8 +179,8 @@ def test_the_rooms_of_a_house_reach_the_goal():
         )
 
 
-def test_an_app_that_raises_is_started_again():
-    """The traceback names files and lines, also those of the firmware."""
+def test_app_that_raises_is_restarted():
+    """The traceback names files and lines, including those of the firmware."""
     with ClusterWithApp("async def main(cluster):\n    await cluster.set(-1, 1)\n") as running:
         for node in running.cluster.nodes:
             console = running.wait_for(node, "started again in 2 s")
@@ -191,15 +191,15 @@ def test_an_app_that_raises_is_started_again():
         assert running.boots()[1] == 1
         log = logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
         assert "app.py: ValueError(" in log and 'File "app.py", line 2, in main' in log
-        assert running.console(1).count(", up") == 2, "it is back before the next one is read"
+        assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
 
 
 @pytest.mark.parametrize(
     "begins",
     ["asyncio.create_task(later(lamp))", "cluster.on_change(lamp); await cluster.add(0, 1)"],
 )
-def test_if_one_part_raises_the_whole_app_is_started_again(begins):
-    """Otherwise that part would be missing, and nobody would notice."""
+def test_exception_in_a_task_or_callback_restarts_the_whole_app(begins):
+    """Otherwise the app would silently keep running without that part."""
     source = """
 import asyncio, time
 
@@ -222,8 +222,8 @@ async def main(cluster):
         assert "app.py line 5: ValueError: dark" in console and console.count("ENDS") == 2
 
 
-def test_before_an_app_is_started_again_all_its_tasks_are_cancelled():
-    """Wherever they wait. Otherwise they would go on beside the new ones."""
+def test_all_tasks_are_cancelled_before_an_app_restarts():
+    """This holds wherever they are waiting. Otherwise they would run alongside the new tasks."""
     source = """
 import asyncio, time
 
@@ -251,8 +251,8 @@ async def main(cluster):
 """
     with ClusterWithApp(source) as running:
         console = running.wait_for(1, "started again in 4 s")
-        said = re.findall("ENDS (.*)", console)
-        assert sorted(said) == sorted(3 * ["main", "waiter", "writer"]), said
+        printed = re.findall("ENDS (.*)", console)
+        assert sorted(printed) == sorted(3 * ["main", "waiter", "writer"]), printed
         runs = re.findall("GOES ON (.*)", console)
         assert runs == sorted(runs, key=runs.index), runs
 
@@ -267,7 +267,7 @@ def test_every_finally_runs_when_an_app_ends(ending):
         assert running.boards.boots("node1") == 1
 
 
-def test_ctrl_c_reaches_the_prompt_while_the_app_has_the_processor():
+def test_ctrl_c_reaches_the_repl_while_the_app_blocks():
     source = "import time\nprint('LOADING')\ntime.sleep(20)\n"
     with VirtualCluster("ctrl-c", nodes=1, app=source) as running:
         running.boards.wait_for("node1", "LOADING", 30)
@@ -275,7 +275,7 @@ def test_ctrl_c_reaches_the_prompt_while_the_app_has_the_processor():
         running.boards.wait_for("node1", "stopped from the keyboard", 30)
 
 
-def test_an_app_may_change_the_folder():
+def test_app_may_change_the_working_directory():
     source = """
 import os
 async def main(cluster):
@@ -286,7 +286,7 @@ async def main(cluster):
     with ClusterWithApp(source) as running:
         running.wait_for(1, "started again in 2 s")
         with running.link() as link:
-            assert link.read(1, 10, STALE, WEAR).values  # for which a module has to be loaded
+            assert link.read(1, 10, STALE, WEAR).values  # this imports a module
         assert running.boots()[0] == 1
         assert (
             "lost" in logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
@@ -294,23 +294,23 @@ async def main(cluster):
 
 
 @pytest.mark.parametrize(
-    "source, says",
+    "source, expected",
     [
         ("async def main(cluster:\n", "SyntaxError"),
-        # It crashes the board: that goes on without it, and does not end at the prompt.
+        # It crashes the board, which then runs without the app instead of entering safe mode.
         ("import machine\nmachine.reset()\n", "app.py is left out until the next start"),
         # It switches off the radio, so the node restarts itself.
         ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is left out until the next"),
     ],
 )
-def test_an_app_that_cannot_start_does_not_stop_the_node(source, says):
+def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
     with ClusterWithApp(source) as running:
         for node in running.cluster.nodes:
-            running.wait_for(node, says)
+            running.wait_for(node, expected)
         running.commits(1, 2, 34)
 
 
-def test_an_app_that_fills_nvs_and_crashes_the_board_is_left_out():
+def test_app_that_fills_nvs_and_crashes_the_board_is_disabled():
     source = """
 import esp32, machine
 try:
@@ -375,13 +375,13 @@ def test_an_app_that_blocks_for_long_is_stopped():
 
 
 @pytest.mark.parametrize(
-    "then, says, boots",
+    "then, expected, boots",
     [
         ("pass", "blocked this node for a second and could not be stopped", 2),
         ("await asyncio.sleep(0.1)", "raftnow: app.py blocked this node for a second", 1),
     ],
 )
-def test_an_app_that_catches_interrupts_is_stopped_or_left_out(then, says, boots):
+def test_app_that_catches_interrupts_is_stopped_or_disabled(then, expected, boots):
     source = """
 import asyncio, time
 async def main(cluster):
@@ -393,7 +393,7 @@ async def main(cluster):
 """
     with ClusterWithApp(source % then) as running:
         for node in running.cluster.nodes:
-            running.wait_for(node, says)
+            running.wait_for(node, expected)
         running.commits(1, 2, 34)
         assert running.boots() == [boots] * 3
 
@@ -425,15 +425,15 @@ async def main(cluster):
 """
 
 
-def test_frames_that_wait_do_not_count_as_memory_of_the_app():
-    """Frames that wait take 13 of the 41 KB that are left for Wi-Fi."""
+def test_queued_frames_do_not_count_as_app_memory():
+    """Queued frames take 13 of the 41 KB that are left for Wi-Fi."""
     with ClusterWithApp(SENDS) as running:
         for node in running.cluster.nodes:
             assert "took the memory" not in running.wait_for(node, "WELL")
 
 
-def test_an_app_that_takes_the_memory_of_wifi_for_good_is_left_out():
-    """The memory cannot be freed: it belongs to a module of the firmware."""
+def test_app_that_leaks_the_memory_of_wifi_is_disabled():
+    """The memory cannot be freed, because a firmware module references it."""
     with ClusterWithApp(HOARDS) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
         link.set(leader, 0, leader, WAIT_S)
@@ -462,24 +462,24 @@ async def main(cluster):
 """
 
 
-def test_an_app_in_a_router_s_network_keeps_its_board_on_that_channel():
-    """The chip refuses to leave the channel. That has crashed the board when it visited others."""
+def test_app_connected_to_a_router_pins_its_node_to_that_channel():
+    """The chip rejects channel changes while connected, which once crashed a scanning node."""
     router = {"ssid": "home", "key": "eight letters", "channel": 1}
     with ClusterWithApp(JOINS, wifi=router) as running, running.link() as link:
         link.wait_leader(WAIT_S)
         link.set(None, 0, 1, WAIT_S)
         running.wait_for(1, "JOINED")
         link.admin_request(ADMIN_MOVE, 6, WAIT_S)
-        says = "Wi-Fi is on channel 1: it misses the cluster on channel 6"
-        running.wait_for(1, says)
+        expected = "Wi-Fi is on channel 1: it misses the cluster on channel 6"
+        running.wait_for(1, expected)
         assert link.set(None, 0, 2, WAIT_S).state == "committed"
-        running.commits(1, 0, 3)  # it is back as soon as the app has left the network
+        running.commits(1, 0, 3)  # the node is back as soon as the app disconnects
         assert running.boots() == [1, 1, 1]
         assert "crash" not in running.console(1)
 
 
 @pytest.mark.parametrize("name", ["buzzer", "rainbow", "thermostat"])
-def test_examples_with_parts_run_on_micropython_as_on_simulated_nodes(name):
+def test_examples_with_peripherals_run_on_micropython(name):
     with VirtualCluster("parts", nodes=1, app=EXAMPLES / (name + ".py")) as running:
         with Link.to(running.cluster) as link:
             link.wait_leader(WAIT_S)

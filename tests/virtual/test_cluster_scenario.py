@@ -1,4 +1,4 @@
-"""Five virtual boards: partitions, snapshots, damaged journals, and the commands for them."""
+"""Five virtual boards: partitions, snapshots, damaged journals, and the command line."""
 
 import json
 import os
@@ -30,7 +30,7 @@ RAFTNOW = [sys.executable, "-m", "raftnow"]
 
 @pytest.fixture(scope="module")
 def demo():
-    """The ticks of all boards wrap at 2**30 ms, 20 s after each start. That must have no effect."""
+    """A cluster whose ticks wrap at 2**30 ms, 20 s after each boot. That must have no effect."""
     settings = {"snapshot_entries": 64}
     with VirtualCluster("test", settings=settings, ticks_offset_ms=2**30 - 20_000) as running:
         yield running
@@ -68,14 +68,14 @@ def reset_values(link, demo, values):
     wait_equal(link, demo, values)
 
 
-def test_a_minority_is_cut_off_and_heals(demo, link):
+def test_partitioned_minority_cannot_commit_and_catches_up_after_healing(demo, link):
     reset_values(link, demo, [1, 2, 3, 4, 5])
     leader = link.wait_leader(WAIT_S)
     follower = next(n for n in demo.cluster.nodes if n != leader)
     majority = [n for n in demo.cluster.nodes if n not in (leader, follower)]
     term_before = link.client.leader[0]
     board = demo.board
-    # The collector hears both sides, and passes nothing on between them.
+    # The collector reaches both sides, but does not forward between them.
     demo.boards.air.partition(
         [
             [board(leader), board(follower), "collector"],
@@ -86,19 +86,19 @@ def test_a_minority_is_cut_off_and_heals(demo, link):
     assert link.client.leader[0] > term_before
     assert committed(link, link.client.leader[1], 0, 100).log_term > term_before
     for node in (leader, follower):
-        with Link.to(demo.cluster) as other:  # which gives up soon
+        with Link.to(demo.cluster) as other:  # with a short timeout
             rejected = other.set(node, 1, 666, 2)
             assert rejected.state != "committed", rejected.text
-        assert link.read(node, 2).values is None, "nothing rather than something old"
+        assert link.read(node, 2).values is None, "the read must fail rather than be stale"
     demo.boards.air.heal()
     wait_equal(link, demo, [100, 2, 3, 4, 5])
-    # The uncommitted entry is gone: it never shows up later.
+    # The uncommitted entry must never reappear.
     committed(link, link.wait_leader(WAIT_S), 2, 7)
     wait_equal(link, demo, [100, 2, 7, 4, 5])
 
 
-def test_a_board_that_was_off_for_long_gets_a_snapshot(demo, link):
-    """While it is off, there are more writes than a log holds."""
+def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
+    """While it is down, the log is compacted past its last entry."""
     leader = link.wait_leader(WAIT_S)
     sleeper = next(n for n in demo.cluster.nodes if n != leader)
     demo.boards.kill(demo.board(sleeper))
@@ -122,7 +122,7 @@ def test_a_board_that_was_off_for_long_gets_a_snapshot(demo, link):
 
 
 def members(link, node):
-    """The members as node `node` knows them: {id: (incarnation, role)}."""
+    """Return {id: (incarnation, role)} according to `node`."""
     reading = link.read(node, WAIT_S, part=MEMBERS)
     assert reading.values is not None, reading.reason
     return {member: (incarnation, role) for member, incarnation, role, _ in reading.values}
@@ -139,9 +139,8 @@ def flip_a_bit_of_the_journal(path):
         flash.write(bytes([byte ^ 0x10]))
 
 
-def test_a_board_with_a_damaged_journal_joins_again(demo, link):
-    """It may have forgotten a vote. So it does not vote until the leader has let it in as a
-    learner, and an admin request makes it a voter again."""
+def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
+    """It may have forgotten a vote, so it is a learner until an admin request promotes it."""
     reset_values(link, demo, [3, 3, 3, 3, 3])
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
@@ -159,10 +158,10 @@ def test_a_board_with_a_damaged_journal_joins_again(demo, link):
     assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
     demo.boards.restart(board)
     wait_equal(link, demo, [30, 3, 3, 3, 3])
-    assert members(link, victim)[victim] == (2, VOTER), "its new journal knows who it is"
+    assert members(link, victim)[victim] == (2, VOTER), "the new incarnation is persisted"
 
 
-def test_a_dead_board_is_removed_and_becomes_a_learner_when_it_returns(demo, link):
+def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
     incarnation = members(link, leader)[victim][0]
@@ -178,7 +177,7 @@ def test_a_dead_board_is_removed_and_becomes_a_learner_when_it_returns(demo, lin
         link.admin_request(ADMIN_PROMOTE, victim, 10)
 
 
-def test_the_command_line(demo, link, tmp_path):
+def test_command_line_reads_writes_and_transfers_leadership(demo, link, tmp_path):
     reset_values(link, demo, [0, 0, 0, 0, 0])
     file = str(tmp_path / "cluster.toml")
     demo.cluster.save(file)
@@ -203,7 +202,7 @@ def test_the_command_line(demo, link, tmp_path):
     assert "leads term" in raftnow("watch --seconds 2")
 
 
-@pytest.mark.xdist_group("demo")  # one at a time: a demo replaces the boards of the last one
+@pytest.mark.xdist_group("demo")  # one at a time: each demo replaces the previous one
 def test_a_port_that_is_in_use_is_reported_in_one_line():
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))

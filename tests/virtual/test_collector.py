@@ -1,4 +1,4 @@
-"""Collectors on virtual boards: how they connect with the host, and find the cluster's channel."""
+"""Collectors on virtual boards: host connections, and discovery of the cluster's channel."""
 
 import os
 import threading
@@ -40,7 +40,7 @@ def link(demo):
 
 
 def add_collector(demo, name, link, **options):
-    """Start another collector of the cluster; returns its UDP port."""
+    """Start an additional collector for the cluster, and return its UDP port."""
     config = demo.cluster.collector_config() | {"link": link, "udp_port": free_port()}
     if link == "station":
         config |= {"ssid": ROUTER["ssid"], "password": ROUTER["key"]}
@@ -70,7 +70,7 @@ def test_a_collector_is_found_without_an_address(demo, link):
         assert not other.run(lambda: other.client.subscription.last_seen_ms, 1)
 
 
-def test_boards_follow_a_collector_whose_router_moves(demo, link):
+def test_nodes_follow_a_collector_whose_router_changes_channel(demo, link):
     port = add_collector(demo, "routed", "station", wifi=ROUTER)
     with reach(demo, port) as routed:
         write(routed, 1)
@@ -85,9 +85,9 @@ def test_boards_follow_a_collector_whose_router_moves(demo, link):
             lambda: max(b.last_seen_ms for b in client.nodes.values()) > there_ms, WAIT_S
         )
         took_s = time.monotonic() - began
-        print("heard on the new channel after %.1f s" % took_s)
+        print("reachable on the new channel after %.1f s" % took_s)
         write(routed, 2)
-    # The other collector makes a network of its own: it goes where the boards are.
+    # The other collector is an access point, so it follows the nodes.
     assert link.run(lambda: link.client.subscription.channel == 6 and link.leader(), WAIT_S)
     demo.boards.kill("routed")
 
@@ -97,9 +97,9 @@ def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
 ):
     monkeypatch.delattr(bridge.serial.Serial, "fileno")  # there is none on Windows
     add_collector(demo, "usb", "serial")
-    port, said, stop = free_port(), [], threading.Event()
+    port, recorded, stop = free_port(), [], threading.Event()
     path = str(demo.boards.directory / "usb" / "port")
-    serve = lambda: bridge.run(path, "127.0.0.1", port, said.append, stop.is_set)  # noqa: E731
+    serve = lambda: bridge.run(path, "127.0.0.1", port, recorded.append, stop.is_set)  # noqa: E731
     thread = threading.Thread(target=serve)
     thread.start()
     try:
@@ -107,7 +107,7 @@ def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
             write(by_serial, 3)
             with reach(demo, port) as other:
                 assert other.wait_leader(WAIT_S) and other.client.subscription.lost == 0
-            by_serial.run(lambda: False, 0.5)  # if they had drawn the same id, it takes another now
+            by_serial.run(lambda: False, 0.5)  # lets a client pick a new id if both drew the same
             by_serial.admin_request(ADMIN_MOVE, 11, WAIT_S)
             assert by_serial.run(lambda: by_serial.client.subscription.channel == 11, WAIT_S)
             write(by_serial, 4)
@@ -117,17 +117,17 @@ def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
     finally:
         stop.set()
         thread.join()
-    assert any("plug the collector in again" in text for text in said), said
+    assert any("plug the collector in again" in text for text in recorded), recorded
     demo.boards.kill("usb")
 
 
 class FakeAir:
-    """The radio of a collector, and its UDP socket."""
+    """A fake for both the radio and the UDP socket of a collector."""
 
     channel, ticks_ms = 1, 0
 
     def __init__(self):
-        self.sent, self.coming, self.told = [], [], []
+        self.sent, self.incoming, self.replies = [], [], []
 
     def receive(self):
         return 0
@@ -137,12 +137,12 @@ class FakeAir:
         return True
 
     def recvfrom(self, size):
-        if not self.coming:
+        if not self.incoming:
             raise BlockingIOError
-        return self.coming.pop(0)
+        return self.incoming.pop(0)
 
     def sendto(self, datagram, address):
-        self.told.append((bytes(datagram), address))
+        self.replies.append((bytes(datagram), address))
 
 
 @pytest.fixture
@@ -157,63 +157,62 @@ class FakeUdp:
         self.air = air
         self.collector = Collector(air, air, DISCOVERY_KEY, (7,), os.urandom)
 
-    def hears(self, *datagrams, now_ms=0):
-        """The collector's answers to these (datagram, address)."""
-        self.air.coming += datagrams
-        told = len(self.air.told)
-        while self.air.coming:
+    def deliver(self, *datagrams, now_ms=0):
+        """Deliver each (datagram, address) to the collector, and return its responses."""
+        self.air.incoming += datagrams
+        reply = len(self.air.replies)
+        while self.air.incoming:
             self.collector.step(now_ms)
-        return self.air.told[told:]
+        return self.air.replies[reply:]
 
     def subscribe(self, address, secret=SECRET):
-        """(a new Subscription, the collector's answer to it)."""
+        """Subscribe from `address`, and return (the Subscription, the collector's response)."""
         subscription = Subscription(secret, os.urandom(4))
-        [(asked, _)] = self.hears((subscription.subscribe(), address))
+        [(asked, _)] = self.deliver((subscription.subscribe(), address))
         assert subscription.challenged(asked)
-        return subscription, self.hears((subscription.subscribe(), address))[-1][0]
+        return subscription, self.deliver((subscription.subscribe(), address))[-1][0]
 
 
-def test_hosts_hear_each_other(air):
+def test_clients_receive_frames_from_other_clients(air):
     network = FakeUdp(air)
     at_member, at_other = ("10.0.0.2", 5), ("10.0.0.1", 5)
     heartbeat = bytes([0x10, APPEND, 0, 0, 3]) + bytes(30)
     member = network.subscribe(at_member)[0]
     network.subscribe(at_other)
-    told = network.hears((member.send(heartbeat), at_member))
-    heard = {a: protocol.read_frames(d) for d, a in told if d[3] == protocol.FRAMES}
+    reply = network.deliver((member.send(heartbeat), at_member))
+    heard = {a: protocol.read_frames(d) for d, a in reply if d[3] == protocol.FRAMES}
     assert [frame for _, _, _, frame in heard[at_other][1]] == [heartbeat]
     assert heard[at_member] == (heard[at_other][0], []), (
         "it does not get its own frame, and sees no gap"
     )
 
 
-def test_a_further_client_ends_no_subscription(air):
+def test_client_beyond_the_limit_does_not_evict_a_subscriber(air):
     network = FakeUdp(air)
     addresses = [("10.0.0.1", port) for port in range(protocol.SUBSCRIBERS_MAX + 1)]
     subscriptions = [network.subscribe(address) for address in addresses]
-    assert [told[3] for _, told in subscriptions[:-1]] == [
+    assert [reply[3] for _, reply in subscriptions[:-1]] == [
         protocol.WELCOME
     ] * protocol.SUBSCRIBERS_MAX
     assert subscriptions[-1][1] == protocol.rejected(protocol.FULL)
-    network.hears((subscriptions[0][0].subscribe(stays=False), addresses[0]))
+    network.deliver((subscriptions[0][0].subscribe(stays=False), addresses[0]))
     assert network.subscribe(addresses[-1])[1][3] == protocol.WELCOME
 
 
-def test_strangers_are_not_served_and_get_no_long_answers(air):
-    """They do not have the secret, but all recorded datagrams of the owner, and may use his
-    address."""
+def test_unauthenticated_clients_get_no_service_and_no_amplification(air):
+    """The attacker lacks the secret, but can replay the owner's datagrams and spoof its address."""
     network = FakeUdp(air)
     owner, at_owner, at_thief = Subscription(SECRET, b"mine"), ("10.0.0.1", 5), ("10.0.0.9", 5)
-    [(asked, _)] = network.hears((owner.subscribe(), at_owner))
+    [(asked, _)] = network.deliver((owner.subscribe(), at_owner))
     owner.challenged(asked)
     admin_request = bytes([0x10, ADMIN_REQUEST, 0, 0, 0xE5]) + bytes(30)
-    said = [owner.subscribe(), owner.send(admin_request)]
-    network.hears(*[(datagram, at_owner) for datagram in said])
+    recorded = [owner.subscribe(), owner.send(admin_request)]
+    network.deliver(*[(datagram, at_owner) for datagram in recorded])
     assert air.sent == [admin_request]
-    assert network.hears(*[(datagram, at_owner) for datagram in said]) == [], (
-        "while he is subscribed"
+    assert network.deliver(*[(datagram, at_owner) for datagram in recorded]) == [], (
+        "replays are ignored while the owner is subscribed"
     )
-    network.hears((owner.subscribe(stays=False), at_owner))
+    network.deliver((owner.subscribe(stays=False), at_owner))
     thief, answer = network.subscribe(at_thief, secret=bytes(32))
     assert answer == protocol.rejected(protocol.WRONG_SECRET)
     tries = [
@@ -221,13 +220,13 @@ def test_strangers_are_not_served_and_get_no_long_answers(air):
         thief.send(admin_request),
         protocol.find(7, b"mine"),
         protocol.find(8, b"mine"),
-        *said,
+        *recorded,
     ]
     for address in (at_owner, at_thief):
         for datagram in tries:
-            answers = network.hears((datagram, address), now_ms=100)
-            assert sum(len(told) for told, _ in answers) <= len(datagram)
-            assert all(told[3] in (protocol.PROVE, protocol.REJECTED) for told, _ in answers)
+            answers = network.deliver((datagram, address), now_ms=100)
+            assert sum(len(reply) for reply, _ in answers) <= len(datagram)
+            assert all(reply[3] in (protocol.PROVE, protocol.REJECTED) for reply, _ in answers)
     assert air.sent == [admin_request]
 
 
@@ -236,29 +235,29 @@ def test_a_delayed_datagram_is_rejected(air):
     address = ("10.0.0.1", 5)
     subscription, _ = network.subscribe(address)
     held = subscription.send(bytes(35))
-    [(answer, _)] = network.hears((held, address), now_ms=8000)
+    [(answer, _)] = network.deliver((held, address), now_ms=8000)
     assert answer[3] == protocol.PROVE and air.sent == []
     subscription.challenged(answer)
-    network.hears(
+    network.deliver(
         (subscription.subscribe(), address), (subscription.send(bytes(36)), address), now_ms=8000
     )
     assert air.sent == [bytes(36)]
 
 
 def test_a_stolen_signature_gives_no_second_subscription(air):
-    """A stranger has the client sign the collector's nonces for many addresses."""
+    """An attacker gets the client to sign the collector's nonces for many addresses."""
     network = FakeUdp(air)
     client = Subscription(SECRET, b"mine")
     for port in range(protocol.SUBSCRIBERS_MAX + 1):
         address = ("10.0.0.9", port)
-        [(question, _)] = network.hears((protocol.find(7, client.name), address))
+        [(question, _)] = network.deliver((protocol.find(7, client.name), address))
         assert client.challenged(question)
-        network.hears((client.subscribe(), address))
+        network.deliver((client.subscribe(), address))
     assert len(network.collector._subscribers) == 1
     assert network.subscribe(("10.0.0.1", 5))[1][3] == protocol.WELCOME
 
 
-def test_datagrams_pass_through_a_console():
+def test_datagram_framing_survives_interleaved_console_output():
     data = bytes(range(256)) * 5
     address, other = b"\x0a\0\0\1\x14\xbe", b"\x7d\x5d\x03\x23\x14\xbe"
     line = b"raftnow: text\r\n" + wrap(address, data) + b"\r\nmore" + wrap(other, b"")

@@ -22,7 +22,7 @@ def boards(tmp_path):
 
 
 def start(boards, *names, **options):
-    """Boards at the prompt, with the radio on."""
+    """Start boards, and enable their radios at the REPL."""
     for name in names:
         boards.add(name, **options)
     boards.start_all()
@@ -33,14 +33,16 @@ def start(boards, *names, **options):
 
 
 def answer(boards, name, line):
-    """The last line that the board prints after one input line."""
+    """Evaluate `line` on the board, and return the last line of output."""
     lines = boards.ask(name, line).strip().splitlines()
     return lines[-1] if lines else ""
 
 
-def test_frames_that_wait_to_be_sent_are_counted(boards):
-    """modespnow.c: an answer that takes over 100 ms is ETIMEDOUT; active(False) sets tx_packets to
-    tx_responses, and late answers are lost."""
+def test_queued_frames_time_out_and_are_settled_on_deactivation(boards):
+    """As in modespnow.c, a send that takes over 100 ms raises ETIMEDOUT.
+
+    active(False) sets tx_packets to tx_responses, and late completions are lost.
+    """
     start(boards, "A")
     boards.air.call("jam", 60)
     boards.ask("A", "exec('try: e.send(BC, b\\'x\\')\\nexcept OSError as error: x = error')")
@@ -50,8 +52,8 @@ def test_frames_that_wait_to_be_sent_are_counted(boards):
     assert answer(boards, "A", "time.sleep_ms(400); e.stats() == s") == "True"
 
 
-def test_the_radio_answers_each_frame_however_many_a_board_has_sent(boards):
-    """The fake numbers them with 16 bits. After 24 minutes, that ended the term of each leader."""
+def test_send_completions_survive_serial_number_wraparound(boards):
+    """The fake's 16-bit serial numbers once wrapped after 24 minutes, and deposed each leader."""
     start(boards, "A")
     boards.ask("A", "e._serial = 0x7FFE")
     boards.ask("A", "exec('for _ in range(4): e.send(BC, b\\'x\\')')")
@@ -71,7 +73,7 @@ def test_the_watchdog_restarts_a_board_unless_it_is_fed(boards):
 def test_nvs_survives_a_power_cut(boards):
     start(boards, "A")
     answer(boards, "A", "n=esp32.NVS('t'); n.set_i32('term', 7); machine.RTC().memory(b'gone')")
-    answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")  # more than it has space for
+    answer(boards, "A", "[n.set_i32('vote', i) for i in range(100)]")  # more than would fit at once
     size = boards.log("A").stat().st_size
     boards.restart("A")
     boards.wait_for("A", ">>> ", start=size)
@@ -81,8 +83,10 @@ def test_nvs_survives_a_power_cut(boards):
 
 
 def test_a_frame_can_be_read_before_it_is_complete(boards):
-    """Measured on two cores: one in 500 to 1,000 reads raises ValueError, and so do all reads after
-    it. Frames that stats() counts are complete."""
+    """Measured on two cores: one read in 500 to 1,000 raises ValueError, as do all later reads.
+
+    Frames that stats() has counted are complete.
+    """
     start(boards, "A", "B", torn_every=1)
     answer(boards, "A", "e.send(BC, b'first')")
     assert answer(boards, "B", "e.any(), e.stats()[3], e.recv(0)[1]") == "(True, 1, b'first')"
@@ -92,9 +96,11 @@ def test_a_frame_can_be_read_before_it_is_complete(boards):
     assert answer(boards, "B", "e.stats()[3]") == "2"
 
 
-def test_the_table_of_senders_is_locked_by_a_bit(boards):
-    """Seen on the official interpreter: a sender cannot be removed. The second word of the table is
-    8 for each sender, plus 2 for the lock."""
+def test_peers_table_is_locked_by_a_flag_bit(boards):
+    """As on the official interpreter, a sender cannot be removed.
+
+    The table's second word is 8 per sender, plus 2 for the lock.
+    """
     start(boards, "A", "B")
     boards.ask("B", "t=e.peers_table; w=id(t)+4")
     boards.ask("A", "e.send(BC, b'x')")
@@ -106,8 +112,10 @@ def test_the_table_of_senders_is_locked_by_a_bit(boards):
 
 
 def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
-    """Measured: up to 46 KB of heap in use, 100 KB are left; 56 to 107 KB: 41; from 118 KB: 0.1. A
-    frame of 250 bytes takes 436; without space for it, send() raises an error after 2 s."""
+    """Measured: 100 KB are left with up to 46 KB of heap in use, 41 with 56 to 107, 0.1 from 118.
+
+    A 250-byte frame takes 436 bytes. If they are not available, send() raises after 2 s.
+    """
     start(boards, "A")
     left = "esp32.idf_heap_info(esp32.HEAP_DATA)[0][1]"
     for in_use, expected in ((46, 98304), (56, 41000), (107, 41000), (118, 100)):
@@ -116,15 +124,15 @@ def test_the_heap_takes_memory_from_wifi_in_large_steps(boards):
     sending = "t=time.ticks_ms(); e.send(BC, bytes(250), False)"
     assert answer(boards, "A", sending) == "OSError: (-12391, 'ESP_ERR_ESPNOW_NO_MEM')"
     assert int(answer(boards, "A", "time.ticks_diff(time.ticks_ms(), t)")) >= 2000
-    assert answer(boards, "A", "L.clear(); " + left) == "98304", "given back"
+    assert answer(boards, "A", "L.clear(); " + left) == "98304", "the memory is released"
     assert answer(boards, "A", "time.sleep_ms(100); " + sending) == "True"
     assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + left) == "98304"
     burst = "[e.send(BC, bytes(250), False) for _ in range(24)]; "
-    assert int(answer(boards, "A", burst + left)) <= 98304 - 20 * 436, "frames wait in it"
+    assert int(answer(boards, "A", burst + left)) <= 98304 - 20 * 436, "queued frames hold memory"
     assert answer(boards, "A", "time.sleep_ms(99); e.stats(); " + left) == "98304"
 
 
-def test_the_raft_partition_lies_behind_the_application(boards):
+def test_raft_partition_follows_the_application(boards):
     """Measured: `vfs` comes after it."""
     start(boards, "A")
     found = "[p.info()[2:5] for p in esp32.Partition.find(esp32.Partition.TYPE_DATA)][2:]"
@@ -146,7 +154,7 @@ def test_ticks_wrap_at_2_to_the_30(boards):
 
 
 def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
-    """Even if no new frame arrives."""
+    """This holds even if no new frame arrives."""
     start(boards, "A", "B")
     boards.ask("B", "import select; p=select.poll(); p.register(e, select.POLLIN); p.poll(0)")
     boards.ask("A", "[e.send(BC, b'%d' % i) for i in range(10)]")
@@ -154,7 +162,7 @@ def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
     assert answer(boards, "B", seen) == "(%s, [])" % list(range(10))
 
 
-def test_the_host_is_out_of_reach(boards, tmp_path):
+def test_board_code_cannot_access_the_host(boards, tmp_path):
     start(boards, "A")
     boards.ask("A", "import os, sys")
     assert answer(boards, "A", "os.listdir('/'), sys.path") == (

@@ -1,4 +1,4 @@
-"""Virtual boards serve a real MQTT broker, even if boards or the broker restart."""
+"""The MQTT gateway on virtual boards, with a real broker."""
 
 import pytest
 
@@ -20,25 +20,25 @@ def broker(tmp_path):
     broker.kill()
 
 
-def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
+def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
     gateway = broker.settings(lamp={"component": "switch"})
     with (
         VirtualCluster("served", 3, gateway=gateway) as running,
         Link.to(running.cluster) as link,
     ):
-        person = MqttUser(broker, "served")
-        person.until(lambda: person.last("store/lamp") == "0")
-        assert person.last("online") == "online"
-        person.want("lamp", "1")
-        person.until(lambda: person.last("store/lamp") == "1")
+        user = MqttUser(broker, "served")
+        user.until(lambda: user.last("store/lamp") == "0")
+        assert user.last("online") == "online"
+        user.want("lamp", "1")
+        user.until(lambda: user.last("store/lamp") == "1")
         assert link.set(None, 2, 34, WAIT_S).state == "committed"
-        person.until(lambda: person.last("store/2") == "34")
+        user.until(lambda: user.last("store/2") == "34")
 
         active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
         running.kill(active)
-        person.want("lamp", "0")
-        person.until(lambda: person.last("store/lamp") == "0")
-        assert "offline" not in person.told["online"]
+        user.want("lamp", "0")
+        user.until(lambda: user.last("store/lamp") == "0")
+        assert "offline" not in user.told["online"]
         found = status.collect(running.cluster)
         assert found["gateway"]["active"] != active and found["gateway"]["since_s"] < WAIT_S
         assert "is the gateway to 127.0.0.1" in "\n".join(status.lines(found))
@@ -46,5 +46,5 @@ def test_changes_go_both_ways_and_survive_the_board_and_the_broker(broker):
         broker.kill()
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
         broker.start()
-        person = MqttUser(broker, "served")
-        person.until(lambda: person.last("store/2") == "34")
+        user = MqttUser(broker, "served")
+        user.until(lambda: user.last("store/2") == "34")

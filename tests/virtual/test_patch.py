@@ -17,14 +17,17 @@ NODES = (1, 2, 3)
 
 
 class PatchSite(VirtualCluster):
-    """`folder`: for copies of the sources."""
+    """A cluster to patch. `folder` holds modified copies of the sources."""
 
     def __init__(self, folder):
         super().__init__("test-patch", len(NODES))
         self.folder = folder
 
     def changed(self, name, text, path="raft/log.py", head="    def __init__(self) -> None:\n"):
-        """Our sources, but what begins with `head` does this first; by default each new log."""
+        """Copy the sources, with the statement `text` inserted after `head`. Return the copy.
+
+        By default, the statement runs whenever a log is constructed.
+        """
         root = self.folder / name
         for part in FOLDERS:
             shutil.copytree(ROOT / part, root / part)
@@ -39,7 +42,7 @@ class PatchSite(VirtualCluster):
         return [self.boards.boots(self.board(node)) for node in NODES]
 
     def mended(self):
-        """The boards that have printed MENDED since their last start."""
+        """Return the nodes that have printed MENDED since their last boot."""
         texts = {node: self.boards.log(self.board(node)).read_bytes() for node in NODES}
         return [node for node in NODES if b"MENDED" in texts[node].split(b"raftnow: role")[-1]]
 
@@ -56,39 +59,39 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
         good, bad = site.changed("good", "print('MENDED')"), site.changed("bad", "self.none()")
         patch.update(link, steps.append, good)
         assert site.mended() == [1, 2, 3] and site.boots() == [2, 2, 2]
-        assert sum("takes over" in step for step in steps) == 1
+        assert sum("transferring leadership" in step for step in steps) == 1
 
-        with pytest.raises(BoardError, match="node . fails with this, and runs without it"):
+        with pytest.raises(BoardError, match="node . fails with this patch, and runs without it"):
             patch.update(link, steps.append, bad)
         boots = site.boots()
-        assert sorted(boots) == [2, 2, 6], "three bad starts, and the others were left alone"
+        assert sorted(boots) == [2, 2, 6], "three failed boots, and the others are untouched"
         tried = NODES[boots.index(6)]
         assert tried not in site.mended()
         link.run(lambda: False, 1)
         site.restart(tried)
-        assert site.mended() == [1, 2, 3], "they have gone back to the one before"
+        assert site.mended() == [1, 2, 3], "the previous patch is restored"
 
         with SerialBoard(site.boards.port(site.board(tried))) as board:
             assert provision.identify(board).patch > 0
         site.boards.flash(site.board(tried), modules(site.changed("other", "pass")))
         site.restart(tried)
-        assert tried not in site.mended(), "it was for other firmware"
+        assert tried not in site.mended(), "the patch was built for other firmware"
         with pytest.raises(BoardError, match="not all boards have the same firmware"):
             patch.update(link, steps.append)
         site.boards.flash(site.board(tried), modules())
         site.restart(tried)
         patch.update(link, steps.append)
-        assert site.mended() == [], "our sources are what is frozen"
+        assert site.mended() == [], "the sources match the frozen modules"
 
 
-def test_a_patch_with_which_no_leader_is_found_is_given_up(tmp_path):
+def test_patch_that_prevents_finding_a_leader_is_abandoned(tmp_path):
     """Otherwise, it could not be removed by radio."""
     with PatchSite(tmp_path) as site, Link.to(site.cluster) as link:
         link.wait_leader(WAIT_S)
         head = "    def send(self, frame):\n"
         mute = site.changed("mute", "return True", "firmware/radio/espnow.py", head)
         apps = mute / "firmware/apps/current.py"
-        apps.write_text(apps.read_text().replace("30_000", "3_000"))  # its patience, in ms
-        with pytest.raises(BoardError, match="node . fails with this, and runs without it"):
+        apps.write_text(apps.read_text().replace("30_000", "3_000"))  # shorten the timeout, in ms
+        with pytest.raises(BoardError, match="node . fails with this patch, and runs without it"):
             patch.update(link, print, mute)
         assert sorted(site.boots()) == [1, 1, 3]

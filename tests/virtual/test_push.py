@@ -1,4 +1,4 @@
-"""`raftnow app` on virtual boards: an app gets to all boards by radio, runs, or is replaced."""
+"""`raftnow app` on virtual boards: pushing an app by radio, running it, and rolling it back."""
 
 import re
 import threading
@@ -74,13 +74,13 @@ class PushSite(VirtualCluster):
         self.folder = folder
 
     def run(self, *words):
-        """Run `raftnow`; returns (exit code, output)."""
+        """Run `raftnow`, and return (exit code, output)."""
         file = self.boards.directory / "cluster.toml"
         done = CliRunner().invoke(app, [*map(str, words), "--cluster", str(file)])
         return done.exit_code, done.output
 
     def push(self, files):
-        """Push an app. `files`: its text, or {name: text} of a folder."""
+        """Push an app, given as source code or as {file name: source code}."""
         path = self.folder / "example.py"
         if isinstance(files, dict):
             path = self.folder / "house"
@@ -101,61 +101,63 @@ def site(tmp_path):
         yield site
 
 
-def test_an_app_is_pushed_and_replaced_by_the_one_before(site):
-    code, told = site.push(FIRST)
-    assert code == 0 and len(re.findall(r"node \d  example\.py  for", told)) == 3, told
+def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
+    code, output = site.push(FIRST)
+    assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set(-1, 1)\n", "line 2: ValueError: a key"),
         (HOARDS, r"line \d took the memory that Wi-Fi needs and was stopped"),
     ):
-        code, told = site.push(bad)
-        assert code == 1 and "went back to the previous app" in told
-        # Once it has failed on two of three, the third may go back before it fails there, too.
-        failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, told))
-        assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, told
+        code, output = site.push(bad)
+        assert code == 1 and "went back to the previous app" in output
+        # Once it has failed on two nodes, the third may roll back before it fails there too.
+        failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, output))
+        assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, output
         why = r"the new app failed \(example\.py %s.*\), so the nodes went back to example.py"
         eventually(lambda why=why % error: re.search(why, site.run("app")[1]))
     begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
     eventually(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
-    code, told = site.push(BLOCKS_ON_ONE)
-    assert code == 1 and len(re.findall(r"node \d  house\.py  for", told)) == 3, told
-    assert re.search(r"rooms\.py line \d blocked this node for a second and was stopped", told)
+    code, output = site.push(BLOCKS_ON_ONE)
+    assert code == 1 and len(re.findall(r"node \d  house\.py  for", output)) == 3, output
+    assert re.search(r"rooms\.py line \d blocked this node for a second and was stopped", output)
     site.boards.restart(site.board(3))
     eventually(lambda: site.consoles()[2].count("WARM") == 2)
-    code, told = site.run("app", "back")
-    assert code == 0 and told.count("example.py  for") == 3, told
+    code, output = site.run("app", "back")
+    assert code == 0 and output.count("example.py  for") == 3, output
     assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
     (site.folder / "main.py").write_text(FIRST)
     port = site.boards.directory / "node1" / "port"
-    code, told = site.run("flash", "--port", port, "--app", site.folder / "main.py")
-    assert code == 0 and "it still runs that one: 'raftnow app push" in told, told
+    code, output = site.run("flash", "--port", port, "--app", site.folder / "main.py")
+    assert code == 0 and "it still runs that one: 'raftnow app push" in output, output
 
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     site.push(FILLS)
     eventually(lambda: all("FULL" in one for one in site.consoles()))
     assert all("NVS_NOT_ENOUGH_SPACE" in one for one in site.consoles())
-    told = site.run("app")[1]
+    output = site.run("app")[1]
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
-    assert re.search(why, told), told
-    code, told = site.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
-    assert code == 0 and len(re.findall(r"node \d  example\.py  for", told)) == 3, told
+    assert re.search(why, output), output
+    code, output = site.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
+    assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
     eventually(lambda: all("BEGINS" in one for one in site.consoles()))
 
 
-def test_an_app_that_blocks_at_its_end_is_not_taken_for_the_next_one(site):
-    """Otherwise the boards would go back to the app that blocks."""
+def test_app_that_blocks_on_shutdown_is_not_blamed_on_its_successor(site):
+    """Otherwise the nodes would roll back to the app that blocks."""
     assert site.push(FIRST.replace('print("ENDS")', "while True: pass"))[0] == 0
-    code, told = site.push(FIRST)
-    assert code == 0, told
+    code, output = site.push(FIRST)
+    assert code == 0, output
 
 
-def test_no_app_stops_a_board_for_good(site):
-    """Such as one that crashes the board twice in a minute, or a damaged file."""
+def test_no_app_disables_a_node_permanently(site):
+    """Covers an app that crashes the board twice in a minute, and a damaged bundle."""
     assert site.push(FIRST)[0] == 0
     for attempt in (1, 2):
-        code, told = site.push("import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST)
-        assert code == 1 and "crashed again" in told, told
+        code, output = site.push(
+            "import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST
+        )
+        assert code == 1 and "crashed again" in output, output
     with Link.to(site.cluster) as link:
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
@@ -165,21 +167,21 @@ def test_no_app_stops_a_board_for_good(site):
 
         def is_back():
             found = apps.read_running(link, members).values()
-            return {told and (told.name, told.shall_run == bad.number) for told in found} == {
-                ("example.py", False)
-            }
+            return {
+                output and (output.name, output.shall_run == bad.number) for output in found
+            } == {("example.py", False)}
 
         eventually(is_back)
     assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [5, 5, 5]
 
 
-def test_the_command_or_the_collector_dies_and_the_next_push_works(site, monkeypatch):
-    """At several moments of the push."""
+def test_push_succeeds_after_the_client_or_collector_died_in_an_earlier_one(site, monkeypatch):
+    """The failure is injected at several points of the push."""
     monkeypatch.setattr(apps, "FAILS_S", 0.2)
     send = Client._send
 
     def killed(patch):
-        patch.setattr(Link, "close", lambda link: link._socket.close())  # and says nothing
+        patch.setattr(Link, "close", lambda link: link._socket.close())  # without unsubscribing
         raise SystemExit(9)
 
     def switched_off(patch):
@@ -202,7 +204,7 @@ def test_the_command_or_the_collector_dies_and_the_next_push_works(site, monkeyp
 
                 patch.setattr(Client, "_send", until)
                 data = bytes([65 + number]) * 1300
-                code, told = site.push("%s = %r\n" % (end.__name__, data) + FIRST)
-            assert not left and code == (9 if end == killed else 0), told
-            code, told = site.push("NUMBER = %d\n" % number + FIRST)
-            assert code == 0 and told.count("example.py  for") == 3, told
+                code, output = site.push("%s = %r\n" % (end.__name__, data) + FIRST)
+            assert not left and code == (9 if end == killed else 0), output
+            code, output = site.push("NUMBER = %d\n" % number + FIRST)
+            assert code == 0 and output.count("example.py  for") == 3, output

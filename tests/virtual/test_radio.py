@@ -1,4 +1,4 @@
-"""The radio on a fake ESP-NOW that has the traps of the real one (firmware.radio.espnow)."""
+"""firmware.radio.espnow on a fake ESP-NOW that reproduces the quirks of the real one."""
 
 import itertools
 import os
@@ -32,7 +32,7 @@ def boards(tmp_path):
 
 
 def start(boards, name, **options):
-    """A board at the prompt, where `r` is a firmware.radio.espnow.EspNowRadio."""
+    """Start a board at the REPL, with `r` bound to a firmware.radio.espnow.EspNowRadio."""
     boards.add(name, modules=modules(), **options)
     boards.start(name)
     boards.wait_for(name, ">>> ")
@@ -55,7 +55,7 @@ def test_the_radio_uses_the_power_of_the_config(boards):
     power = "import network; network.WLAN(0).config('txpower')"
     assert answer(boards, "A", power) == "20.0"
     boards.ask("A", "r=EspNowRadio(6, txpower=8)")
-    assert answer(boards, "A", power) == "7.0", "the chip has steps of its own"
+    assert answer(boards, "A", power) == "7.0", "the chip rounds down"
 
 
 @pytest.mark.parametrize(
@@ -74,13 +74,13 @@ def test_the_radio_notices_that_a_router_changes_the_channel(boards):
     tries = "r.tune(3), r.tune(4), r.channel"
     assert answer(boards, "A", tries) == "(True, True, 4)"
     boards.ask("A", "import network; w=network.WLAN(0); w.connect('another one')")
-    assert answer(boards, "A", "r.tune(13)") == "False", "it looks for the router"
+    assert answer(boards, "A", "r.tune(13)") == "False", "it is scanning for the router"
     boards.ask("A", "w.disconnect(); r.tune(3); w.connect('home', 'eight letters')")
     boards.ask("A", "exec('while not w.isconnected(): time.sleep_ms(100)')")
     assert answer(boards, "A", tries) == "(False, True, 4)"
 
 
-def test_a_burst_never_waits_for_the_radio(boards):
+def test_sending_a_burst_never_blocks(boards):
     start(boards, "A")
     burst = "t=time.ticks_ms(); n=sum([r.send(f) for i in range(200)]); n, r.counts()[4:]"
     taken, counts = eval(answer(boards, "A", burst))
@@ -89,14 +89,14 @@ def test_a_burst_never_waits_for_the_radio(boards):
     assert answer(boards, "A", "r.send(f)") == "True"
 
 
-def test_a_radio_that_sends_nothing_is_noticed_after_one_frame(boards):
+def test_stalled_transmitter_is_detected_after_one_frame(boards):
     start(boards, "A", leak_after=30)
     send = "exec('for i in range(%d): r.send(f); time.sleep_ms(3)'); r.counts()[4:], r.is_silent"
     assert eval(answer(boards, "A", send % 30)) == ((30, 0, 0), False)
     assert eval(answer(boards, "A", send % 10)) == ((30, 9, 1), True)
 
 
-def test_a_frame_that_is_too_long_costs_the_receive_buffer_at_most(boards):
+def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
     start(boards, "old")
     start(boards, "new", espnow_v2=True)
     start(boards, "other")
@@ -111,15 +111,15 @@ def test_a_frame_that_is_too_long_costs_the_receive_buffer_at_most(boards):
 
 
 def test_no_frame_is_read_before_it_is_complete(boards):
-    start(boards, "hearer", torn_every=1)
+    start(boards, "receiver", torn_every=1)
     start(boards, "other")
-    hearing = "n=0; exec('while n < 4000:"
-    boards.type("hearer", hearing + " n += r.receive()'); n, r.resets\n")
+    loop = "n=0; exec('while n < 4000:"
+    boards.type("receiver", loop + " n += r.receive()'); n, r.resets\n")
     boards.ask("other", "exec('for i in range(100): r.send(f); time.sleep_ms(3)')")
-    boards.wait_for("hearer", "(4000, 0)", WAIT_S)
+    boards.wait_for("receiver", "(4000, 0)", WAIT_S)
 
 
-def test_a_board_whose_radio_sends_nothing_any_more_restarts():
+def test_node_with_a_stalled_transmitter_restarts():
     with VirtualCluster("silent", nodes=3, leak_after=180) as demo:
         with Link.to(demo.cluster) as link:
             first = link.wait_leader(WAIT_S)
@@ -133,8 +133,10 @@ def test_a_board_whose_radio_sends_nothing_any_more_restarts():
 
 @contextmanager
 def foreign(boards, frames, pause_s=0.02):
-    """Meanwhile, a foreign board sends the (address, frame) of `frames` in turn. Yields their
-    number."""
+    """Have a foreign board cycle through `frames`, a list of (MAC, frame), during the block.
+
+    Yields a Counter of the frames sent.
+    """
     over, sent = threading.Event(), Counter()
 
     def play():
@@ -145,7 +147,7 @@ def foreign(boards, frames, pause_s=0.02):
                 air.send(airlink.pack_send(mac, 0, frame))
                 sent[frame] += 1
                 is_over = over.wait(pause_s)
-                air.send(airlink.pack_state(mac, 1, 0))  # or all that is said would come here, too
+                air.send(airlink.pack_state(mac, 1, 0))  # radio off, or it would receive
                 if is_over:
                     return
 
@@ -159,7 +161,7 @@ def foreign(boards, frames, pause_s=0.02):
 
 
 def test_many_senders_do_not_fill_the_memory():
-    """All boards once restarted together after 250 addresses."""
+    """Regression test: all nodes once restarted together after seeing 250 addresses."""
     spam = [(b"\x02BAD" + number.to_bytes(2), b"spam") for number in range(300)]
     with VirtualCluster("senders", nodes=3) as demo, Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
@@ -172,14 +174,14 @@ def test_many_senders_do_not_fill_the_memory():
 
 
 def test_a_foreign_board_at_full_rate_does_no_harm_and_is_counted():
-    """It sends random bytes, frames of wrong lengths or with a wrong tag, and a recording."""
+    """It sends random bytes, frames with a wrong length or tag, and a replayed frame."""
     heard = []
     with VirtualCluster("intruder", nodes=3) as demo:
         with Link.to(demo.cluster, lambda one: heard.append(one.frame)) as link:
             link.wait_leader(WAIT_S)
             link.run(lambda: False, 1)
             before = link.client.leader
-            real = [frame for frame in heard if frame[5] == EVERYONE][-1]  # all read it
+            real = [frame for frame in heard if frame[5] == EVERYONE][-1]  # a broadcast
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
             with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003) as sent:

@@ -1,4 +1,4 @@
-"""Whatever is broken, a board restarts or stays at the prompt, and its log says why."""
+"""Whatever is broken, a board restarts or stays at the REPL, and logs the reason."""
 
 import json
 import re
@@ -35,13 +35,13 @@ def boards(tmp_path):
 
 
 def add(boards, planted=None, files=None, **settings):
-    """A board that is a cluster alone; `planted`: sources that replace modules of the firmware."""
+    """Add a single-node cluster. `planted` holds sources that replace firmware modules."""
     config = ClusterConfig.create("alone", [1]).node_config(1) | settings
     boards.add("board", config, files=start_files() | (files or {}), modules=frozen(planted))
 
 
 def frozen(planted=None):
-    """All modules of the firmware. `planted`, {"raft/core.py": source}, replaces some of them."""
+    """Return all firmware modules, with overrides from `planted`, {"raft/core.py": source}."""
     return modules() | {
         "raftnow/" + path: compiled("raftnow/" + path, text.encode())
         for path, text in (planted or {}).items()
@@ -49,7 +49,7 @@ def frozen(planted=None):
 
 
 def prompt(boards, start=0):
-    """Wait for the prompt; returns the console from byte `start` on."""
+    """Wait for the REPL prompt, and return the console output from byte `start` on."""
     return boards.wait_for("board", PROMPT, WAIT_S, start)
 
 
@@ -68,7 +68,7 @@ def mended(boards, files=None):
 
 
 def in_step(text):
-    """A driver that runs this code at the start of each step, once the board leads."""
+    """Return a driver that runs `text` at the start of each step while the node is leader."""
     source = (ROOT / "firmware/driver.py").read_text()
     head = "        is_idle = True\n"
     assert source.count(head) == 1
@@ -77,7 +77,7 @@ def in_step(text):
 
 
 def raising(text):
-    """A module that runs this code when it is imported."""
+    """Return a module that runs `text` when it is imported."""
     return {
         "firmware/radio/espnow.py": (ROOT / "firmware/radio/espnow.py").read_text()
         + "\n"
@@ -87,7 +87,7 @@ def raising(text):
 
 
 BROKEN = {
-    "a module lacks what others want": ({"firmware/start.py": ""}, "ImportError"),
+    "a module lacks an imported name": ({"firmware/start.py": ""}, "ImportError"),
     "a module raises": (raising("raise RuntimeError('planted')"), "RuntimeError"),
     "a module exits": (raising("raise SystemExit"), "SystemExit"),
     "a module takes all memory": (raising("x = bytearray(10**7)"), "MemoryError"),
@@ -113,7 +113,7 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     mended(boards)
 
 
-def test_restarts_have_a_pause_and_after_safe_mode_a_reset_tries_again(boards):
+def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
     add(boards, raising("1/0"))
     began = time.monotonic()
     boards.start("board")
@@ -140,7 +140,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     console = prompt(boards)
     assert "safe mode" in console and "raftnow flash" in console and why in console
     assert boards.boots("board") == 1
-    assert boards.ask("board", "safe_mode") == "True\n", "boot.py came to its end"
+    assert boards.ask("board", "safe_mode") == "True\n", "boot.py ran to completion"
     boards.kill("board")
     assert why in boards.read_file("board", "boot.log").decode()
     mended(boards)
@@ -178,7 +178,7 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     begin = len(prompt(boards))
     assert "full 28" in boards.log("board").read_text()
     boards.kill("board")
-    # What is removed makes space for what takes its place.
+    # Removing the file frees the space for its replacement.
     boards.write_files("board", start_files(), ["/main.py"])
     boards.start("board")
     console = prompt(boards, begin)
@@ -188,7 +188,7 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
         assert log(boards).count("ZeroDivisionError(") == CRASHES_MAX
 
 
-def test_the_config_says_where_the_button_is(boards):
+def test_safe_mode_button_pin_is_configurable(boards):
     add(boards, button=9)
     boards.hold("board", 0)
     boards.start("board")
@@ -211,8 +211,8 @@ def test_the_config_says_where_the_button_is(boards):
             "from raftnow.firmware.health.supervisor import default_button; default_button(%r)"
             % name
         )
-        told = boards.ask("board", asked)
-        assert told == "%d\n" % pin, name
+        output = boards.ask("board", asked)
+        assert output == "%d\n" % pin, name
 
 
 @pytest.mark.parametrize("pin", [-1, 48])
@@ -246,7 +246,7 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     "text",
     [
         "while True: pass",
-        "return self._due_ms",  # turns, and does nothing
+        "return self._due_ms",  # loops without making progress
     ],
 )
 def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
@@ -318,7 +318,7 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
 
 
 def levels(boards, seconds):
-    """The levels that the LED at GPIO 2 has within so many seconds."""
+    """Return the set of levels that the LED on GPIO 2 shows during `seconds`."""
     seen = set()
     end = time.monotonic() + seconds
     while time.monotonic() < end:
@@ -339,8 +339,8 @@ def test_the_led_shows_the_leader_and_is_off_at_the_prompt(boards, led_low, shin
     assert levels(boards, 0.3) == {1 - shines}
 
 
-def test_a_program_is_started_again_even_if_its_error_cannot_be_reported(boards):
-    """Such as when the memory is full."""
+def test_app_is_restarted_even_if_its_error_cannot_be_reported(boards):
+    """This happens, for example, when memory is exhausted."""
     app = """
 class Odd:
     def __repr__(self):
@@ -354,7 +354,7 @@ async def main(cluster):
     boards.wait_for("board", "started again in 2 s")
 
 
-def test_a_program_that_exits_does_not_stop_the_node(boards):
+def test_app_that_exits_does_not_stop_the_node(boards):
     add(boards, files={"/app.py": "import sys\nasync def main(cluster):\n    sys.exit()\n"})
     boards.start("board")
     boards.wait_for("board", "app.py has ended")

@@ -1,4 +1,4 @@
-"""A short soak passes, finds a bug, and ends all faults."""
+"""The soak test passes on correct firmware, detects a planted bug, and heals all faults."""
 
 import json
 
@@ -25,7 +25,7 @@ POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
 
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
-def test_a_short_soak(monkeypatch):
+def test_short_soak_passes(monkeypatch):
     """Each kind of fault works, and the history is saved."""
     faults = sorted(set(FAULTS))
     events = [*POWER_CUT, *((5.0 + 0.1 * n, fault) for n, fault in enumerate(faults))]
@@ -53,12 +53,12 @@ def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     assert any("no order explains" in line for line in said)
 
 
-def test_the_soak_notes_what_clients_heard():
+def test_history_records_boots_and_result_codes():
     notes = Notes()
     for node, epoch in ((1, 5), (2, 5), (1, 5), (1, 6)):
         notes.read("a", 10, Reading(1, node, 0, level=STALE, values={0: 7, 1: 8}, boot=(1, epoch)))
-    told = [(o.node, o.boot, o.value) for o in notes.history.operations]
-    assert told == [(b, boot, {0: 7, 1: 8}) for b, boot in ((1, 1), (2, 2), (1, 1), (1, 3))]
+    output = [(o.node, o.boot, o.value) for o in notes.history.operations]
+    assert output == [(b, boot, {0: 7, 1: 8}) for b, boot in ((1, 1), (2, 2), (1, 1), (1, 3))]
     notes.history.operations.clear()
     command = Command(1, 2, 0, "")
     for command.state, command.code in (
@@ -69,7 +69,7 @@ def test_the_soak_notes_what_clients_heard():
     ):
         notes.changed("a", 10, ("set", 3, (4,)), command)
     codes = [operation.code for operation in notes.history.operations]
-    assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one never left"
+    assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one was never sent"
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -1,15 +1,15 @@
-"""Virtual boards answer like the official firmware, line by line, or as the transcript notes.
+"""Virtual boards reproduce REPL transcripts of the official firmware, except where annotated.
 
-tests/golden/NAME.txt is what was typed at the prompt of one real board, or of two (`A>>> `,
-`B>>> `), and what came back, verbatim. Behind a real answer may stand what a virtual board answers
-instead, as `#why: answer`, with `<n>` for any number and `<any>` for any text. Why:
+tests/golden/NAME.txt is a verbatim session with one real board, or with two (`A>>> `, `B>>> `).
+A real response may be followed by `#reason: response`, which is what a virtual board prints
+instead. In it, `<n>` matches any number and `<any>` any text. The reasons are:
 
-    clock         ticks, durations, and what is done by then: no two runs share them
-    port          the interpreter is another build: unix, 64 bits, later
-    version       the fakes stand for 1.27.0, this transcript is of 1.28.0
+    clock         the output depends on timing, which differs between runs
+    port          the interpreter is a different build: unix, 64 bits, a later version
+    version       the fakes model 1.27.0, but this transcript is from 1.28.0
 
-`# before: LINE` is typed first, to every board; `# mac: HEX` is the address of the first one;
-`# layout: stock` gives it the partitions of the official image. Other lines with `# ` are remarks.
+`# before: LINE` is first typed on every board. `# mac: HEX` sets the first board's MAC.
+`# layout: stock` selects the official partition table. Other `# ` lines are comments.
 """
 
 import re
@@ -23,14 +23,14 @@ from rigs.virtual.boards import VirtualBoards
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
 TRANSCRIPTS = sorted((ROOT / "tests" / "golden").glob("*.txt"))
-MAC = "100100c40a25"  # of most
-PAUSE_S = 0.04  # a frame is shorter on the air
-# Frames of a traceback, the driver's log, and what the prompt says when it begins.
+MAC = "100100c40a25"  # the MAC in most transcripts
+PAUSE_S = 0.04  # longer than a frame's airtime
+# Traceback frames, the driver's log, and the REPL banner.
 NOT_COMPARED = r"E \(|Traceback|  File |Warning: |Type \"help|MicroPython .* on |\[\.\.\. rst:"
 
 
 def normal(lines):
-    """The answer without the parts that are not compared."""
+    """Return the response without the parts that are not compared."""
     text = "\n".join(line.rstrip() for line in lines if line.strip())
     text = re.sub(r"\[BOARD REBOOTED: (.*)\]", r"\1", text)
     text = re.sub(r" at (0x)?[0-9a-f]{6,}>", ">", text)
@@ -43,7 +43,7 @@ def fits(pattern, answer):
 
 
 def exchanges(text):
-    """The lines of a transcript: (board, input, expected answer)."""
+    """Yield (board, input, expected response) for each exchange of a transcript."""
     for part in re.split(r"\n(?=[AB]?>>> )", text)[1:]:
         typed, *lines = part.split("\n")
         board, _, line = typed.partition(">>> ")
@@ -53,7 +53,7 @@ def exchanges(text):
 
 
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.name)
-def test_answers(path, tmp_path):
+def test_virtual_board_matches_the_transcript(path, tmp_path):
     text = path.read_text()
     remarks = re.findall(r"^# (before|mac|layout): (.*)", text, re.M)
     options = {"mac": MAC, "layout": "raft"} | dict(remarks)
@@ -68,7 +68,7 @@ def test_answers(path, tmp_path):
                 boards.ask(name, line)
         for board, line, expected in typed:
             if re.match("(for|def) ", line):
-                answer = boards.ask(board, "exec(%r)" % line)  # else the prompt waits for more
+                answer = boards.ask(board, "exec(%r)" % line)  # or the REPL waits for more lines
             else:
                 answer = boards.ask(board, line.replace("[Ctrl-D]", "\x04"))
             assert fits(expected, normal(answer.splitlines())), (board, line, expected, answer)
@@ -77,7 +77,7 @@ def test_answers(path, tmp_path):
 
 
 def wait_for_quiet(boards):
-    """Wait, as a person would: frames that were queued have left before the next line."""
+    """Wait until all queued frames have been sent, as they would be before a person types on."""
     counters = None
     while counters != (now := boards.air.call("stats")["stations"]):
         counters = now

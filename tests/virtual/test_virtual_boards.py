@@ -1,6 +1,6 @@
-"""Virtual boards behave like real ones: flash, start, power cuts, memory and radio.
+"""Virtual boards behave like real ones: flash, boot, power cuts, memory and radio.
 
-Every board runs a few lines of its own here; the firmware has its own tests.
+The boards run short scripts here. The firmware has its own tests.
 """
 
 import os
@@ -41,12 +41,12 @@ def boards(tmp_path):
 def eventually(condition, timeout_s=WAIT_S):
     end = time.monotonic() + timeout_s
     while not condition():
-        assert time.monotonic() < end, "it never happened"
+        assert time.monotonic() < end, "timed out waiting for the condition"
         time.sleep(0.01)
 
 
 def alive(pid):
-    """True while the process runs. A zombie does not count."""
+    """Return whether the process is running. A zombie does not count."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -58,8 +58,8 @@ def alive(pid):
 # --- the flash image ---
 
 
-def test_a_program_clears_bits_and_an_erase_sets_them_in_steps(tmp_path, monkeypatch):
-    """If the process dies meanwhile, the sector is torn, as on a chip."""
+def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkeypatch):
+    """If the process dies during an erase, the sector is torn, as on a chip."""
     image.create(tmp_path / "flash")
     flash = nor.NorFlash(tmp_path / "flash", erase_us=16)
     at, sector, seen = JOURNAL.address, bytearray(4096), []
@@ -79,7 +79,7 @@ def test_a_program_clears_bits_and_an_erase_sets_them_in_steps(tmp_path, monkeyp
     flash.close()
 
 
-def test_files_go_onto_an_image_and_come_back(tmp_path):
+def test_files_can_be_written_to_an_image_and_read_back(tmp_path):
     path = tmp_path / "flash"
     random_bytes = os.urandom(20_000)
     image.create(path, {"boot.py": "x = 1\n", "/raft/deep/data.bin": random_bytes, "gone": b"1"})
@@ -110,8 +110,8 @@ def test_boot_order(boards):
     assert "ValueError: bad" in console and boards.ask("board", "shared") == "5\n"
 
 
-def test_a_program_reads_every_byte_but_ctrl_c(boards):
-    """A terminal would not pass on two others."""
+def test_stdin_delivers_every_byte_except_ctrl_c(boards):
+    """By default, a terminal would intercept Ctrl-Z and the quit character."""
     boards.add("board", files={"main.py": "import sys; print(sys.stdin.buffer.read(3))"})
     boards.start("board")
     boards.type("board", "\x1a\x1c.")
@@ -140,15 +140,15 @@ def test_the_heap_is_as_small_as_a_chips(boards):
     boards.start("board")
     boards.wait_for("board", ">>> ")
     for size_kib, fits in ((120, True), (153, False)):
-        told = boards.ask("board", "x = None; x = bytearray(%d)" % (size_kib * 1024 * HEAP_RATIO))
-        assert ("MemoryError" not in told) == fits, size_kib
+        output = boards.ask("board", "x = None; x = bytearray(%d)" % (size_kib * 1024 * HEAP_RATIO))
+        assert ("MemoryError" not in output) == fits, size_kib
 
 
 # --- power ---
 
 
 def test_a_power_cut_loses_exactly_what_was_not_flushed(boards):
-    """Flushed data is still there, unflushed data is not, and the file system works."""
+    """Flushed data survives, unflushed data does not, and the file system is intact."""
     boards.add(
         "board",
         files={
@@ -215,7 +215,7 @@ print("cause", machine.reset_cause())
     boards.wait_for("board", "cause 3")
 
 
-def test_a_board_whose_process_ends_is_noticed(boards):
+def test_board_whose_process_exits_is_marked_dead(boards):
     boards.add("board")
     boards.start("board")
     boards.wait_for("board", ">>> ")
@@ -237,7 +237,7 @@ def radio_boards(boards, n):
 
 
 def check_heard(boards, sender, message, *by):
-    """Check that exactly these boards hear a broadcast."""
+    """Check that exactly the boards in `by` receive a broadcast from `sender`."""
     boards.ask(sender, "e.send(b'\\xff' * 6, %r)" % message)
 
     def hears(name):
@@ -249,7 +249,7 @@ def check_heard(boards, sender, message, *by):
     assert not any(hears(name) for name in boards.names if name not in by)
 
 
-def test_boards_hear_each_other_within_a_group_only(boards):
+def test_frames_are_delivered_only_within_a_partition(boards):
     radio_boards(boards, 3)
     check_heard(boards, "n0", b"all", "n1", "n2")
     boards.air.partition([["n0", "n1"], ["n2"]])
@@ -268,7 +268,7 @@ def test_boards_hear_each_other_within_a_group_only(boards):
 
 
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGINT, None])
-def test_boards_end_with_the_process_that_started_them(tmp_path, ending):
+def test_boards_exit_with_their_parent_process(tmp_path, ending):
     program = """
 import sys, time
 from rigs.virtual.boards import VirtualBoards

@@ -1,30 +1,31 @@
-"""Real boards: how to flash, update and manage them.
+"""Tools that flash, update and manage real boards.
 
-Boards on USB:
-    flash.py        makes a cluster of new boards
-    update.py       gives all boards new firmware, one at a time
-    secret_rotation.py
-                    rotates the cluster secret
-    ports.py        finds the serial ports with boards
-    chip.py         a chip's bootloader, through esptool: reads and writes its flash
-    serial.py       a board that runs MicroPython, through mpremote: files, code, restarts
-    provision.py    the files and the config of one board
-    measure.py      measures how fast a board is; measure_on_board.py runs there
-    reporter.py     shows progress, and asks questions
+Boards connected by USB:
+    flash.py            creates a cluster from new boards
+    update.py           performs a rolling firmware update
+    secret_rotation.py  rotates the cluster secret
+    ports.py            finds the serial ports of boards
+    chip.py             reads and writes flash through the bootloader (esptool)
+    serial.py           accesses files and runs code through the MicroPython REPL (mpremote)
+    provision.py        installs one board's files and config
+    measure.py          benchmarks a board, by running measure_on_board.py on it
+    reporter.py         shows progress and asks for confirmation
 
-Images of MicroPython:
-    images.py       gets them: from a file, the cache, or the official release
-    partitions.py   the partition table
-    firmware.py     an official image with our firmware in it
-    freeze.py       puts modules into an image; application.py reads and changes it
+MicroPython images:
+    images.py           loads an image from a file, the cache or micropython.org
+    partitions.py       encodes and decodes the partition table
+    firmware.py         builds an official image with the raftnow firmware frozen in
+    freeze.py           freezes modules into an image
+    application.py      reads and patches the ESP-IDF application in an image
 
 A running cluster:
-    source.py       finds mistakes in a user's app; apps.py sends it to the boards
-    patch.py        sends changed modules of the firmware by radio
-    status.py       shows what is wrong, and what to do
-    radio.py        shows how well the boards hear each other
-    backup.py       saves the store in a file, and restores it
-    recovery.py     goes on with a few boards if most are gone
+    source.py           checks and compiles a user's app
+    apps.py             bundles an app and pushes it to the nodes
+    patch.py            sends changed firmware modules by radio
+    status.py           reports cluster health, with advice
+    radio.py            reports link quality between the nodes
+    backup.py           backs up and restores the store
+    recovery.py         recovers from a permanent loss of quorum
 """
 
 from collections.abc import Iterator
@@ -33,11 +34,11 @@ from raftnow.host_ui.client.errors import UserError
 
 
 class BoardError(UserError):
-    """An error that a user can solve; the text says how."""
+    """An error that the user can fix. The message says how."""
 
 
 class ImageError(BoardError):
-    """We cannot use this image of MicroPython; the text says which ones work."""
+    """An unsupported or damaged MicroPython image. The message says which images work."""
 
     def __init__(
         self,
@@ -49,7 +50,7 @@ class ImageError(BoardError):
 
 
 def table(rows: list[list]) -> Iterator[str]:
-    """The lines of a table with these `rows`."""
+    """Format `rows` as lines with right-aligned columns."""
     widths = [max(len(str(cell)) for cell in column) for column in zip(*rows, strict=True)]
     for row in rows:
         cells = ["%*s" % (width, cell) for width, cell in zip(widths, row, strict=True)]

@@ -1,4 +1,4 @@
-"""The application in an image of MicroPython, by the addresses that the chip uses."""
+"""Read and write access, by memory address, to the ESP-IDF application in an image."""
 
 import struct
 from collections.abc import Iterator
@@ -12,8 +12,15 @@ _DAMAGED = "the application in this image is damaged"
 
 
 class Application:
-    """An application from an official image. Its constants are at the addresses `start` to `end`.
-    This and all methods raise ImageError."""
+    """The application from an official MicroPython image.
+
+    The constructor raises ImageError if the data is damaged, and the methods if an address is
+    unmapped.
+
+    Attributes:
+        start: The first address of the read-only data segment.
+        end: The first address after that segment, before any `add`.
+    """
 
     def __init__(self, data: bytes):
         number = int.from_bytes(data[12:14], "little")
@@ -30,7 +37,7 @@ class Application:
         # esptool writes the segment with this name first.
         self._constants.name = ".flash.appdesc"
         self._image.segments = sorted(segments, key=lambda segment: segment.addr)
-        # The segments for RAM were split, to fill gaps between the pages of the others.
+        # The RAM segments were split to fill the gaps between the flash-mapped segments.
         self._image.merge_adjacent_segments()
         if self.pack() != data:
             raise ImageError(_DAMAGED)
@@ -38,14 +45,14 @@ class Application:
         self.end = self.start + len(self._constants.data)
 
     def pack(self) -> bytes:
-        """The application in the format of the chip's bootloader."""
+        """Serialize the application in the bootloader's format."""
         data = self._image.save(None)
         assert isinstance(data, bytes)  # esptool returns them if it gets no file name
         return data
 
     @property
     def segments(self) -> dict[int, bytes]:
-        """{address: bytes} of the chip's memory."""
+        """The contents of the chip's memory, as {segment address: bytes}."""
         return {segment.addr: bytes(segment.data) for segment in self._image.segments}
 
     @property
@@ -53,11 +60,11 @@ class Application:
         return self._constants.data
 
     def add(self, data: bytes | bytearray) -> None:
-        """Add constants after the others."""
+        """Append `data` to the read-only data segment."""
         self._constants.data += data
 
     def read(self, address: int, form: str) -> tuple:
-        """Read values at an address; `form` is a format of the module struct."""
+        """Unpack the values at `address`, using the `struct` format `form`."""
         data, at = self._locate(address, struct.calcsize(form))
         return struct.unpack_from(form, data, at)
 
@@ -66,7 +73,7 @@ class Application:
         held[at : at + len(data)] = data
 
     def find(self, data: bytes, step: int = 4) -> Iterator[int]:
-        """The addresses of `data` that are multiples of `step`."""
+        """Yield each address, aligned to `step` bytes, at which `data` occurs."""
         for segment in self._image.segments:
             at = segment.data.find(data)
             while at >= 0:

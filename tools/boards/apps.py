@@ -1,4 +1,4 @@
-"""Checks a user's app, packs it, and sends it to the nodes by radio."""
+"""Checking and bundling of a user's app, and its push to the nodes by radio."""
 
 import ast
 import hashlib
@@ -15,7 +15,7 @@ from raftnow.tools.boards.source import check_app_size, compiled
 
 PUSH_S = 120
 SOURCE_MAX = APP_CHUNKS_MAX * FREE_IN_APP_CHUNK
-# The modules of MicroPython on an ESP32.
+# The modules built into MicroPython on an ESP32.
 MODULES = """
     aioespnow apa106 array asyncio binascii bluetooth btree builtins cmath collections cryptolib
     deflate dht ds18x20 errno esp esp32 espnow framebuf gc hashlib heapq io json machine math
@@ -25,7 +25,13 @@ MODULES = """
 
 
 class PackedApp(NamedTuple):
-    """`name`: of its file. `bundle`: all its modules. `number`: nodes know it by this."""
+    """An app that is ready to be pushed.
+
+    Attributes:
+        name: The name of its main file.
+        bundle: All its modules, concatenated after a header line.
+        number: Its identifier on the nodes, derived from the bundle's hash.
+    """
 
     name: str
     bundle: bytes
@@ -33,14 +39,20 @@ class PackedApp(NamedTuple):
 
 
 def load(path: Path, is_source: bool = False) -> PackedApp:
-    """Load the app in a file, or in a folder of files, of which one has `main`. `is_source`:
-    pack the source, for simulated nodes; it must compile for real ones all the same. Raises
-    BoardError, with file and line, if boards could not run it."""
+    """Check and bundle an app.
+
+    Args:
+        path: A Python file, or a folder of files of which exactly one defines `main`.
+        is_source: Bundle source code, for simulated nodes. The app must still compile for boards.
+
+    Raises:
+        BoardError: A board could not run the app. The message names the file and line.
+    """
     files = sorted(path.glob("*.py")) if path.is_dir() else [path]
     for file in files:
         if not re.fullmatch(r"[\w-]+\.py", file.name):
             raise BoardError("%s: rename it: use letters and digits, and .py at the end" % file)
-        if _is_there(file.stem, ()):
+        if _is_importable(file.stem, ()):
             raise BoardError("%s: boards already have a module of this name: rename yours" % file)
     modules = {f.stem: compiled(f, f.name) for f in files}
     trees = {file.stem: ast.parse(file.read_bytes()) for file in files}
@@ -59,26 +71,36 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
     app = pack(app.name, {name: sources[name] for name in names})
     size = len(app.bundle)
     if size > SOURCE_MAX:
-        text = "%s: it has %.1f KB, and simulated nodes accept %d KB: leave something out"
+        text = "%s: it has %.1f KB, and simulated nodes accept %d KB: make it smaller"
         raise BoardError(text % (app.name, size / 1024, SOURCE_MAX // 1024))
     return app
 
 
 def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
-    """Pack `modules`, {name: its .mpy file}, to a PackedApp. BoardError if there are too many."""
+    """Bundle `modules`, given as {module name: .mpy data}.
+
+    Raises:
+        BoardError: There are too many modules for the header to fit in one chunk.
+    """
     head = " ".join("%s %d" % (module, len(data)) for module, data in modules.items())
     bundle = head.encode() + b"\n" + b"".join(modules.values())
     if len(head) >= FREE_IN_APP_CHUNK:
-        raise BoardError("%s: it has too many files: put several into one" % name)
+        raise BoardError("%s: it has too many files: merge some of them" % name)
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
 
 
 def push(link: Link, app: PackedApp, nodes: list[int]) -> list[int]:
-    """Send it to these `nodes`, which do not run it yet, and return those that have it now. Raises
-    BoardError if most do not get it."""
+    """Send `app` to `nodes` without activating it.
+
+    Returns:
+        The ids of the nodes that now have the app.
+
+    Raises:
+        BoardError: The push timed out, or did not reach a majority.
+    """
     pushed = Push(link.client, app.number, app.bundle, nodes)
     if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
-        text = "the nodes did not get the whole app in %d s; nothing has changed: try again"
+        text = "the nodes did not receive the app within %d s; nothing has changed: try again"
         raise BoardError(text % PUSH_S)
     if pushed.problem:
         raise BoardError("nothing has changed: " + pushed.problem)
@@ -90,7 +112,7 @@ def _has_main(tree):
 
 
 def _check_imports(file, tree, modules):
-    """Raise BoardError if boards do not have an imported module. In a `try`, that is allowed."""
+    """Raise BoardError if an import outside a `try` names a module that boards lack."""
     may_fail = {
         part for node in ast.walk(tree) if isinstance(node, ast.Try) for part in ast.walk(node)
     }
@@ -102,14 +124,14 @@ def _check_imports(file, tree, modules):
         else:
             continue
         for name in names:
-            if node not in may_fail and not _is_there(name, modules):
+            if node not in may_fail and not _is_importable(name, modules):
                 text = (
                     "%s, line %d: boards have no module %s: if it is yours, push a folder with both"
                 )
                 raise BoardError(text % (file, node.lineno, name))
 
 
-def _is_there(name, modules):
+def _is_importable(name, modules):
     top = name.split(".")[0]
     if top == "raftnow":
         path = "/" + name.replace(".", "/")

@@ -1,8 +1,8 @@
-"""Saves the whole store in a text file, and restores it.
+"""Backup of the store to a JSON file, and restore from it.
 
     {"cluster": name, "taken": UTC, "applied_index": log index, "values": {key: value}}
 
-A value is an integer or a string. People may edit a backup.
+A value is an integer or a string. A backup may be edited by hand.
 """
 
 import json
@@ -15,14 +15,18 @@ from raftnow.raft.kvstore import delete_command, set_command
 from raftnow.tools.boards import BoardError
 
 READ_S = 10
-READS = 3  # if the store changes while we read it, we try again, at most so often
+READS = 3  # attempts; a read fails if the store changes while it is in progress
 WRITE_S = 10
 ROUNDS = 5
 
 
 def take(link, cluster):
-    """Read the store of `cluster`; returns the dict of a backup. It has all changes that were
-    acknowledged before. Raises LinkError, BoardError."""
+    """Return a backup of `cluster` that includes every write acknowledged before the call.
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        BoardError: The store could not be read.
+    """
     index, values = read(link)
     return {
         "cluster": cluster.name,
@@ -33,19 +37,19 @@ def take(link, cluster):
 
 
 def save(backup, path):
-    """Write `backup` to the new file `path`. Raises BoardError."""
+    """Write `backup` to a new file. Raise BoardError if `path` exists or cannot be written."""
     text = json.dumps(backup, indent=1, ensure_ascii=False) + "\n"
     try:
         with open_private(path) as file:
             file.write(text.encode())
     except FileExistsError:
-        raise BoardError("the file %s exists already: choose another name" % path) from None
+        raise BoardError("the file %s already exists: choose another name" % path) from None
     except OSError as error:
         raise BoardError("cannot write %s: %s" % (path, error.strerror)) from None
 
 
 def load(path):
-    """The store in the backup at `path`, as {key: value}. Raises BoardError."""
+    """Return {key: value} from a backup file. Raise BoardError if it is unreadable or invalid."""
     try:
         values = json.loads(read_text(path))["values"]
         values = {read_key(key): value for key, value in values.items()}
@@ -59,7 +63,12 @@ def load(path):
 
 
 def read(link):
-    """(applied index, newest store). Raises LinkError, BoardError."""
+    """Read the store from the leader, and return (applied index, {key: value}).
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        BoardError: All READS attempts failed.
+    """
     for _ in range(READS):
         reading = link.read(link.wait_leader(READ_S), READ_S)
         if reading.values is not None:
@@ -69,9 +78,15 @@ def read(link):
 
 
 def changes(present, wanted):
-    """The commands that turn the store `present` into `wanted`: [(text for a person, command)].
-    Commands that need more space come last. Raises ValueError if a value is not possible."""
-    done = [
+    """Compute the commands that turn the store `present` into `wanted`.
+
+    Returns:
+        A list of (description, command). Commands that grow the store come last.
+
+    Raises:
+        ValueError: A value cannot be stored.
+    """
+    deletions = [
         (change_text(key, value, None), delete_command(key))
         for key, value in present.items()
         if key not in wanted
@@ -83,15 +98,24 @@ def changes(present, wanted):
             command = set_command(key, value)
             grows = len(command) - (0 if before is None else len(set_command(key, before)))
             commands.append((grows, change_text(key, before, value), command))
-    return done + [command[1:] for command in sorted(commands)]
+    return deletions + [command[1:] for command in sorted(commands)]
 
 
 def restore(link, wanted, on_progress):
-    """Change the cluster's store to `wanted`, by ordinary commands.
+    """Make the store equal to `wanted`, using ordinary writes.
 
-    It changes only what is different, so it can be stopped and called again. `on_progress()` is
-    called after each command. Raises BoardError, LinkError."""
-    why = "another program is changing the same values"
+    Only differences are written, so an interrupted restore can be run again.
+
+    Args:
+        link: The Link to the cluster.
+        wanted: The target contents, as {key: value}.
+        on_progress: Called without arguments after each successful write.
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        BoardError: The store could not be read, or still differs after ROUNDS rounds.
+    """
+    why = "another client is writing the same keys"
     for _ in range(ROUNDS):
         todo = changes(read(link)[1], wanted)
         if not todo:

@@ -1,7 +1,7 @@
-"""A board's bootloader, through esptool: which chip it is, its flash, and writing it.
+"""Chip detection and flash access through a board's bootloader, using esptool.
 
-What is written is checked by digests that the chip makes. The partition table comes last: a board
-that has ours has all that belongs before it, and keeps it.
+Writes are verified with digests computed on the chip. The partition table is written last, so a
+board that has the raftnow table was initialized completely, and its data can be kept.
 """
 
 import contextlib
@@ -19,17 +19,18 @@ from raftnow.tools.boards import BoardError, images, partitions
 from raftnow.tools.boards.partitions import TABLE_ADDRESS
 from raftnow.tools.boards.serial import NotRunning, gone, why_not
 
-# esptool prepares a text about each packet, also when nobody reads it.
+# esptool hex-dumps every packet, even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
 
-_ATTEMPTS = 5  # to get into the bootloader
+_ATTEMPTS = 5  # to enter the bootloader
 _FAST_BAUD = 460800
 _CHUNK = 0x10000
 _SECTOR = 4096
 _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
-# In the table's place while we write all else: such a flash starts nothing, and we may go on.
+# Occupies the partition table's sector while everything else is written. The board cannot boot in
+# that state, and an interrupted run can resume without asking again.
 _MARK = b"raftnow writes this board, run it again "
-_BLANK = 0x40000  # of each partition that must look new: more than MicroPython and we look at
+_BLANK = 0x40000  # bytes erased per data partition: more than MicroPython or raftnow inspect
 _NO_ANSWER = (
     "no ESP32 answers at %s: is it the right port? If so, hold the board's BOOT button, press"
     " RESET, and run this again"
@@ -40,20 +41,27 @@ _NO_ANSWER_WHEN_SLOW = (
 )
 
 _Result = TypeVar("_Result")
-_slow_ports: set[str] = set()  # where the high speed has failed; it is not tried there again
+_slow_ports: set[str] = set()  # ports where the high baud rate failed; it is not retried
 
 
 class Chip:
-    """The chip at a tools.boards.ports.Port, waiting in its bootloader: `kind`, `flash_bytes`. What
-    its flash holds starts at the end of the `with` block.
+    """A connection to a chip's bootloader. Leaving the `with` block resets the chip.
 
-    Raises BoardError if there is none, or one that cannot be a board of ours.
+    Args:
+        port: The board's tools.boards.ports.Port.
+
+    Attributes:
+        kind: The chip model, an images.Kind.
+        flash_bytes: The size of the flash.
+
+    Raises:
+        BoardError: No chip responds, or the chip is unsupported.
     """
 
     def __init__(self, port):
         self.port = port.name
         self._address = port.loader
-        # A stand-in has no lines for reset and boot, nor a processor for esptool's own program.
+        # A fake chip has no reset and boot lines, and cannot run esptool's flasher stub.
         self._is_real = "://" not in port.loader
         self._is_fast = False
         self._connected: esptool.ESPLoader | None = None
@@ -69,7 +77,7 @@ class Chip:
             self._reject("%s of flash, and 4MB are needed" % size)
 
     def _connect(self, advice: str = _NO_ANSWER) -> None:
-        """Reset the chip into its bootloader, at 115200 baud. `advice`: if it does not answer."""
+        """Reset the chip into its bootloader at 115200 baud. `advice` is the error on failure."""
         mode = "default-reset" if self._is_real else "no-reset"
         try:
             self._connected = esptool.detect_chip(
@@ -80,7 +88,7 @@ class Chip:
                 raise NotRunning(advice % self.port) from None
             raise
         if self._esp.CHIP_NAME not in images.KINDS:
-            self._reject("an %s, which raftnow does not run on" % self._esp.CHIP_NAME)
+            self._reject("an %s, which raftnow does not support" % self._esp.CHIP_NAME)
         self.kind = images.KINDS[self._esp.CHIP_NAME]
         if self._is_real:
             self._connected = esptool.run_stub(self._esp)
@@ -94,15 +102,17 @@ class Chip:
             self._slow_down()
 
     def _slow_down(self) -> None:
-        """Start again at 115200 baud. The chip has changed its speed, so it needs a reset."""
+        """Reconnect at 115200 baud. The chip has switched its baud rate, so it needs a reset."""
         _slow_ports.add(self.port)
         self._is_fast = False
         self.close()
         self._connect(_NO_ANSWER_WHEN_SLOW)
 
     def _call(self, action: Callable[[esptool.ESPLoader], _Result]) -> _Result:
-        """Run an idempotent `action`; if it fails at high speed, once more at 115200 baud. Some
-        adapters accept a speed, and then lose all data, or only long packets."""
+        """Run an idempotent `action`, and retry at 115200 baud if it fails at high speed.
+
+        Some adapters accept a baud rate and then lose all data, or only long packets.
+        """
         with self._translate_errors():
             try:
                 return action(self._esp)
@@ -119,7 +129,7 @@ class Chip:
 
     def _reject(self, what):
         self.close()
-        text = "the board at %s has %s: take one with %s"
+        text = "the board at %s has %s: use one with %s"
         raise BoardError(text % (self.port, what, ", ".join(images.KINDS)))
 
     def __enter__(self):
@@ -131,28 +141,31 @@ class Chip:
         self.close()
 
     def close(self):
-        """Let go of the port; the chip stays in its bootloader."""
+        """Close the port. The chip stays in its bootloader."""
         with contextlib.suppress(OSError):
             self._esp._port.close()
 
     def read(self, address, size):
-        """Bytes of its flash."""
+        """Read `size` bytes of flash at `address`."""
         return self._call(lambda esp: esp.read_flash(address, size, None))
 
     def holds(self, address, data):
-        """True if that is what the flash has there."""
+        """Return whether the flash contains `data` at `address`."""
         digest = self._call(lambda esp: esp.flash_md5sum(address, len(data)))
         return digest == hashlib.md5(data).hexdigest()
 
     def is_free(self):
-        """True if nobody has used the board's flash, or it was agreed that it be erased."""
+        """Return whether the flash is blank, or a confirmed erase was interrupted."""
         starts = (self.kind.offset, TABLE_ADDRESS)
         is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
         return is_blank or self.read(TABLE_ADDRESS, len(_MARK)) == _MARK
 
     def can_mount(self) -> bool:
-        """True if our table's file system is blank, so that MicroPython formats it, or has a
-        littlefs superblock in one of its first two sectors."""
+        """Return whether MicroPython can mount the file system under the raftnow partition table.
+
+        It can if the area is blank, and so gets formatted, or if one of the first two sectors has a
+        littlefs superblock.
+        """
         start = partitions.JOURNAL.end
         return self.holds(start, b"\xff" * _SECTOR) or any(
             self.holds(sector + _LITTLEFS_MAGIC_OFFSET, b"littlefs")
@@ -160,13 +173,18 @@ class Chip:
         )
 
     def has_journal(self) -> bool:
-        """True if the partition table has a journal of raftnow, at any address."""
+        """Return whether the partition table has a raftnow journal, at any address."""
         table = partitions.unpack(self.read(TABLE_ADDRESS, partitions.TABLE_BYTES))
         return any(partition.label == partitions.JOURNAL.label for partition in table)
 
     def write(self, image, keep_data, progress):
-        """Write an images.Image; without `keep_data`, what else the flash holds is forgotten.
-        `progress(done, of)` is told of steps."""
+        """Write an image to flash.
+
+        Args:
+            image: An images.Image.
+            keep_data: If false, also wipe the data partitions and write the partition table.
+            progress: Called with (chunks written, total chunks) after each chunk.
+        """
         parts = [image.bootloader, image.application]
         if not keep_data:
             blanks = [
@@ -185,8 +203,8 @@ class Chip:
             progress(done, len(chunks))
 
     def _write(self, address, data):
-        # Only the bootloader's header holds the size of the flash. We have checked what esptool
-        # would.
+        # Only the bootloader's header stores the flash size. `force` skips esptool's compatibility
+        # checks, which we have already made.
         options = {"flash_size": "detect", "force": True, "compress": True}
         self._call(
             lambda esp: esptool.write_flash(esp, [(address, data)], skip_flashed=True, **options)
@@ -194,7 +212,7 @@ class Chip:
 
     @contextlib.contextmanager
     def _translate_errors(self):
-        """Turn what goes wrong into a BoardError."""
+        """Convert esptool and OS errors to BoardError."""
         try:
             yield
         except esptool.FatalError as error:

@@ -1,8 +1,8 @@
-"""An official image of MicroPython with our firmware in it.
+"""Official MicroPython images with the raftnow firmware frozen in.
 
     python -m tools.boards.firmware build/release/raftnow-0.1.0
 
-writes a file for each kind of chip, like build/release/raftnow-0.1.0-esp32.bin.
+writes one file per chip model, such as build/release/raftnow-0.1.0-esp32.bin.
 """
 
 import sys
@@ -14,7 +14,7 @@ from raftnow.tools.boards import images, partitions
 from raftnow.tools.boards.freeze import freeze
 from raftnow.tools.boards.images import KINDS, Image
 
-# MicroPython calls `setup` on the first start of a blank board, to make the file system.
+# MicroPython calls `setup` on the first boot of a blank board, to create the file system.
 BLANK = """
 from official_inisetup import setup as begin
 
@@ -27,9 +27,19 @@ def setup():
 
 
 def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> Image:
-    """An `official` image with `modules` frozen into it, {"raftnow/raft/core.py": its .mpy file}.
-    By default, these are all modules for boards (tools.build.modules). Its `data` is the whole file
-    for a blank board. Raises ImageError."""
+    """Freeze modules into an official image.
+
+    Args:
+        official: The official MicroPython image.
+        modules: {path such as "raftnow/raft/core.py": .mpy data}. Defaults to
+            tools.build.modules().
+
+    Returns:
+        An image with the raftnow partition table, whose `data` can be written to a blank board.
+
+    Raises:
+        ImageError: The image is unsupported, or the result does not fit its partition.
+    """
     kind, (start, application) = official.kind, official.application
     begin = {"inisetup.py": build.compiled("inisetup.py", BLANK.encode())}
     frozen = freeze(application, begin | (build.modules() if modules is None else modules))
@@ -40,14 +50,16 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
 
 
 def file_name(start: str, kind: images.Kind) -> str:
-    """The name of the file with the image for this chip."""
+    """Return the image file name for chip model `kind`, with the prefix `start`."""
     return "%s-%s.bin" % (start, kind.name.lower())
 
 
 def rehearse() -> Iterator[str]:
-    """What `raftnow flash` would write: a line for each kind of chip. It needs no board and no
-    network. If the official image is on this computer, the new image is made and checked. Raises
-    BoardError."""
+    """Yield one line per chip model that describes what `raftnow flash` would write.
+
+    This dry run needs no board and no network. If the official image is cached, the new image is
+    built and checked, and a failure raises BoardError.
+    """
     version = images.RELEASE.partition("-")[2]
     for kind in KINDS.values():
         if images.is_here(kind):

@@ -1,11 +1,10 @@
-"""From boards on cables to a cluster: `raftnow flash`.
+"""The `raftnow flash` command: turns boards connected by USB into a cluster.
 
-Each step looks at what is there and does what is missing, so that whatever ended the last run, the
-next one completes it:
+Each step is idempotent, so a new run completes one that was interrupted at any point:
 
-1. MicroPython with our firmware in it, and the partition table, unless the board has both;
-2. an entry in the cluster file for each board, saved before any board gets its config;
-3. the files of the board; then it is started, and says that it is up.
+1. Write MicroPython with the raftnow firmware, and the partition table, unless the board has both.
+2. Add each board to the cluster file, and save that before any board gets its config.
+3. Copy the board's files, restart it, and wait until it reports that it is up.
 """
 
 import contextlib
@@ -28,18 +27,24 @@ from raftnow.tools.boards.firmware import firmware_image
 from raftnow.tools.boards.serial import NotRunning, SerialBoard
 
 NODE, COLLECTOR = "node", "collector"
-SAVED = "saved"  # beside the cluster file
+SAVED = "saved"  # a folder next to the cluster file
 _UP = {NODE: "raftnow: node ", COLLECTOR: "raftnow: collector"}
-_START_S = 30  # who sleeps for less than that is caught awake
-_CONSOLE_S = 5  # a board that does not start says the same again and again
+_START_S = 30  # long enough to catch a board that wakes from a shorter deep sleep
+_CONSOLE_S = 5  # a board in a boot loop only repeats its output
 
 
 class Flasher:
-    """One run. `path`: the cluster file, made if there is none. `reporter`:
-    tools.boards.reporter.ConsoleReporter, or what has its methods.
+    """One run of the flashing procedure.
 
-    `image`: a file, else what fits is found. `role`: of boards that are new to the cluster file.
-    `app`: the file with an app for the nodes. Raises BoardError if that one has a mistake.
+    Args:
+        path: The cluster file. It is created if it does not exist.
+        reporter: A tools.boards.reporter.ConsoleReporter, or an object with the same methods.
+        image: A MicroPython image file. Defaults to the official image for each chip.
+        role: The role, NODE or COLLECTOR, of boards that are not in the cluster file yet.
+        app: The file of an app to install on the nodes.
+
+    Raises:
+        BoardError: The app has an error.
     """
 
     def __init__(self, path, reporter, image=None, role=NODE, app=None):
@@ -48,48 +53,57 @@ class Flasher:
         self._file = image
         self._role = role
         self._app = provision.compiled_app(pathlib.Path(app)) if app else {}
-        self._images = {}  # kind of a chip: the images.Image with our firmware
-        self._written = {}  # Port: kind of the chip that has such an image since this run
-        self._blank = set()  # chips of the nodes that remember no cluster
+        self._images = {}  # {chip model: images.Image with the raftnow firmware}
+        self._written = {}  # {Port: chip model} of the boards that this run has flashed
+        self._blank = set()  # chip ids of the nodes that have lost their cluster state
         self._has_failed = False
-        self._lock = threading.Lock()  # of the images and the cluster file
-        self._cluster: ClusterConfig  # as it was in the file when we last read it
-        self._here = set()  # chips of the boards of this run
+        self._lock = threading.Lock()  # guards the images and the cluster file
+        self._cluster: ClusterConfig  # as last read from the file
+        self._here = set()  # chip ids of the boards in this run
 
     def run(self, ports):
-        """Bring the boards at these tools.boards.ports.Port into the cluster, all at the same time;
-        False if one could not be. What went wrong with it was said."""
-        identities = _each(lambda port: self._try(self._make_ready, port), ports)
-        # By its chip, as a board may have two ports.
+        """Add the boards at `ports`, a list of tools.boards.ports.Port, to the cluster in parallel.
+
+        Returns:
+            False if anything failed. The reporter has then been given the reason.
+        """
+        identities = _parallel_map(lambda port: self._try(self._make_ready, port), ports)
+        # Keyed by chip id, because a board may have two ports.
         ready = {of.chip: (port, of) for port, of in zip(ports, identities, strict=True) if of}
         if not ready:
             return not self._has_failed
         self._here = set(ready)
-        with _alone(self._path.parent):
+        with _locked(self._path.parent):
             self._cluster = self._assign([identity for _, identity in ready.values()])
-        _each(lambda at: self._try(self._provision, *at), ready.values())
+        _parallel_map(lambda at: self._try(self._provision, *at), ready.values())
         nodes = {board.chip for board in self._cluster.boards if board.role == NODE}
         if nodes and nodes <= self._blank:
             self._has_failed = True
             self._reporter.info(
                 str(self._path),
-                "no board is left that remembers this cluster, and none can begin it again:"
-                " 'raftnow cluster destroy', then flash them once more",
+                "no board is left that remembers this cluster, and none can bootstrap it again:"
+                " run 'raftnow cluster destroy', then flash them again",
             )
         return not self._has_failed
 
     def update(self, port):
-        """New firmware for one board of a cluster that runs; returns its id, 0 for a collector.
-        Raises BoardError."""
+        """Update the firmware of one board of a running cluster.
+
+        Returns:
+            The node id, or 0 for a collector.
+
+        Raises:
+            BoardError: The board is not in the cluster file, or cannot be updated.
+        """
         identity = self._make_ready(port, may_erase=False)
         self._cluster = ClusterConfig.load(self._path)
         if identity.chip not in [board.chip for board in self._cluster.boards]:
-            text = "the board at %s is not in %s: 'raftnow flash' puts it there"
+            text = "the board at %s is not in %s: add it with 'raftnow flash'"
             raise BoardError(text % (port.name, self._path))
         return self._provision(port, identity).id
 
     def _try(self, do, port, *others):
-        """What `do(port, *others)` returns, None if it fails."""
+        """Return `do(port, *others)`. On BoardError, report it and return None."""
         try:
             return do(port, *others)
         except BoardError as error:
@@ -100,9 +114,11 @@ class Flasher:
     # --- MicroPython ---
 
     def _make_ready(self, port, may_erase=True):
-        """See that MicroPython runs there with our firmware in it; its provision.BoardIdentity.
-        Without `may_erase`, raises BoardError if that would take the board's data."""
-        self._reporter.info(port.name, "looking")
+        """Ensure that the board runs the current firmware, and return its BoardIdentity.
+
+        Unless `may_erase` is set, raise BoardError if that would erase the board's data.
+        """
+        self._reporter.info(port.name, "probing")
         is_saved = False
         with SerialBoard(port.name) as board:
             identity = None
@@ -111,7 +127,7 @@ class Flasher:
             if identity and self._is_current(board, identity):
                 self._reporter.info(port.name, "runs MicroPython, board %s" % identity.chip)
                 if identity.patch > 0:
-                    text = "has changes that came by radio: 'raftnow update --radio' ends that"
+                    text = "runs a patch that was sent by radio: 'raftnow update --radio' clears it"
                     self._reporter.info(port.name, text)
                 return identity
             if identity and not identity.is_ours:
@@ -119,41 +135,44 @@ class Flasher:
         with Chip(port) as chip:
             self._write(port, chip, is_saved, may_erase)
         self._reporter.info(port.name, "starting MicroPython: if it takes long, press RESET")
-        with self._or_official(port), _awake(port) as board:
+        with self._restore_official_on_failure(port), _connect(port) as board:
             return provision.identify(board)
 
     def _is_current(self, board, identity):
-        """True if the board runs what we would write."""
+        """Return whether the board already runs the image that we would write."""
         kind = next((k for k in images.KINDS.values() if k.number == identity.number), None)
-        if not identity.is_ours or kind is None:  # a virtual board has this firmware
+        if not identity.is_ours or kind is None:  # a virtual board is always current
             return identity.is_ours
         image = self._image(kind)
         if provision.runs(board, image.application[1]):
             return True
         if self._file or identity.machine.encode() in image.data:
             return False
-        text = "keeps its own MicroPython, %s: IMAGE=file brings it new firmware"
+        text = "keeps its own MicroPython, %s: use IMAGE=file to update its firmware"
         self._reporter.info(board.port, text % identity.machine)
         return True
 
     def _image(self, kind):
-        """The images.Image with our firmware for this kind of chip."""
+        """Return the cached result of `ours(kind)`."""
         with self._lock:
             if kind not in self._images:
                 self._images[kind] = self.ours(kind)
             return self._images[kind]
 
     def ours(self, kind):
-        """Make the images.Image with our firmware for this kind of chip."""
+        """Build the images.Image with the raftnow firmware for chip model `kind`."""
         return firmware_image(self.official(kind))
 
     def official(self, kind):
-        """The images.Image that a board gets back if it does not start with ours."""
+        """Return the official images.Image, which is restored if a board fails to boot ours."""
         return images.get(kind, self._file)
 
     def _write(self, port, chip, is_saved, may_erase=True):
-        """Write our image. The board keeps its data only if it has our partition table, and its
-        file system is not damaged: MicroPython would not boot with stale bytes there."""
+        """Write the raftnow image.
+
+        The board keeps its data only if it has the raftnow partition table and an intact file
+        system: MicroPython would not boot with stale bytes there.
+        """
         image = self._image(chip.kind)
         has_our_table = chip.holds(*image.table)
         keep_data = has_our_table and chip.can_mount()
@@ -171,7 +190,7 @@ class Flasher:
                 )
             lost = "" if is_saved else " Its files could not be read: there is no copy of them."
             self._reporter.confirm(
-                "The board at %s %s.%s Erase all that is on it?" % (port.name, problem, lost)
+                "The board at %s %s.%s Erase all of its data?" % (port.name, problem, lost)
             )
         what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
         self._reporter.info(port.name, "writing MicroPython: " + what)
@@ -179,57 +198,56 @@ class Flasher:
         chip.write(image, keep_data, lambda done, of: self._reporter.progress(port.name, done, of))
 
     @contextlib.contextmanager
-    def _or_official(self, port):
-        """If a board does not run with an image that we have just written, it gets the official one
-        back."""
+    def _restore_official_on_failure(self, port):
+        """Restore the official image if a board fails to run the image that was just written."""
         try:
             yield
         except NotRunning as error:
             if port not in self._written:
                 raise
-            self._reporter.info(port.name, "does not start: writing the official MicroPython back")
-            said = error.said or _console(port)
+            self._reporter.info(port.name, "does not start: restoring the official MicroPython")
+            output = error.output or _console(port)
             image = self.official(self._written.pop(port))
             with Chip(port) as chip:
                 chip.write(
                     image, True, lambda done, of: self._reporter.progress(port.name, done, of)
                 )
-            name = "port-%s.txt" % pathlib.Path(port.name).name  # COM3.txt is no file on Windows 10
-            folder = self._keep("console", {name: said.encode()})
+            name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
+            folder = self._archive("console", {name: output.encode()})
             raise BoardError(
                 "our firmware does not run on the board at %s, which has the official MicroPython"
-                " again. What it said is in %s: show that to us" % (port.name, folder)
+                " again. Its console output is in %s: please attach that to a bug report"
+                % (port.name, folder)
             ) from None
 
     def _save(self, board, identity):
-        """Copy the files of a board that will be erased: one that ran something else. False if
-        it shows none."""
-        there = {path: board.read(path) for path in board.files()}
-        folder = self._keep(identity.chip, there)
-        self._reporter.info(board.port, "saved its %d files in %s" % (len(there), folder))
-        return bool(there)
+        """Back up the files of a board before it is erased. Return False if it lists none."""
+        contents = {path: board.read(path) for path in board.files()}
+        folder = self._archive(identity.chip, contents)
+        self._reporter.info(board.port, "saved its %d files in %s" % (len(contents), folder))
+        return bool(contents)
 
-    def _keep(self, name, told):
-        """Write what a board has told, {path: bytes}, into a new folder, and return that."""
+    def _archive(self, name, contents):
+        """Save files from a board, {path: bytes}, in a new folder, and return the folder."""
         folder = self._path.absolute().parent / SAVED / name / time.strftime("%Y-%m-%d-%H%M%S")
         try:
-            for path, data in told.items():
+            for path, data in contents.items():
                 files.save(folder, path, data)
         except (ValueError, OSError) as error:
             raise BoardError(
-                "cannot save %r of the board (%s): free some space, or, if you need nothing of it,"
-                " erase the board with 'esptool erase-flash'" % (path, error)
+                "cannot save %r from the board (%s): free some space or, if you do not need its"
+                " files, erase the board with 'esptool erase-flash'" % (path, error)
             ) from None
         return folder
 
     # --- the cluster ---
 
     def _assign(self, identities):
-        """The ClusterConfig, with an entry for each of these boards, and saved."""
+        """Add an entry for each new board to the cluster file, and return the ClusterConfig."""
         is_new = not self._path.exists()
         if is_new:
-            # Its collector is looked for wherever this host is connected. A neighbour may have made
-            # a cluster, too: each has a name, and so a Wi-Fi network, of its own.
+            # No collector address is set, so it is discovered on the host's networks. A random name
+            # gives each cluster its own Wi-Fi network, in case a neighbour runs one too.
             cluster = new_cluster("raftnow-" + secrets.token_hex(2))
         else:
             cluster = ClusterConfig.load(self._path)
@@ -250,34 +268,37 @@ class Flasher:
         cluster.save(self._path)
         if is_new:
             self._reporter.info(
-                str(self._path), "made, with a new secret: keep it, and do not share it"
+                str(self._path), "created, with a new secret: keep it, and do not share it"
             )
         return cluster
 
     def _make_collector(self, cluster, chip):
-        """Have a member become the collector, if a person wants that: who has flashed all boards at
-        once has none left. Raises BoardError if the others cannot do without it."""
+        """Convert a node into the collector, after confirmation.
+
+        A user who flashed all boards as nodes has none left for that role. Raise BoardError if the
+        cluster cannot spare the node.
+        """
         members = [board for board in cluster.boards if board.role == NODE]
         board = next((board for board in members if board.chip == chip), None)
         if board is None:
             return
         if len(members) <= 2:
-            text = "this is node %d, and the cluster needs it: the collector has to be another one"
+            text = "this is node %d, and the cluster needs it: use another board as the collector"
             raise BoardError(text % board.id)
         self._reporter.confirm(
             "This is node %d of the cluster. Should it leave, and become the collector?" % board.id
         )
-        text = "node %d leaves: type 'raftnow cluster remove %d' when the collector runs"
+        text = "node %d leaves: run 'raftnow cluster remove %d' once the collector is up"
         self._reporter.info(str(self._path), text % (board.id, board.id))
         cluster.boards.remove(board)
         cluster.boards.append(BoardEntry(chip, COLLECTOR, 0))
 
     def _provision(self, port, identity):
-        """Give the board its files, and start it; its BoardEntry."""
+        """Copy the board's files, restart it, and return its BoardEntry."""
         cluster = self._cluster
         entry = next(board for board in cluster.boards if board.chip == identity.chip)
         if cluster.rate == FARTHEST and identity.number in images.WIFI_6:
-            text = "the board at %s cannot send in long range: write rate = 'far' into %s"
+            text = "the board at %s cannot send in long range mode: set rate = 'far' in %s"
             raise BoardError(text % (port.name, self._path))
         if self._role == COLLECTOR and entry.role == NODE:
             text = "stays node %d of the cluster: to make it the collector, plug in no other board"
@@ -285,11 +306,11 @@ class Flasher:
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         if entry.role == NODE:
             files |= self._app
-        with self._or_official(port), _awake(port) as board:
+        with self._restore_official_on_failure(port), _connect(port) as board:
             if provision.identify(board).chip != entry.chip:
                 raise BoardError("another board is at %s now: run this again" % port.name)
             if not entry.is_ready:
-                self._leave_others(port, board)
+                self._leave_other_cluster(port, board)
             elif entry.role == NODE and not provision.config_of(board):
                 entry.has_forgotten = True
             config = _config(self._save_entry(entry), entry)
@@ -307,12 +328,12 @@ class Flasher:
         return entry
 
     def _save_entry(self, entry):
-        """Save a BoardEntry; returns the ClusterConfig. All else stays as it is in the file:
-        another run may have changed it.
+        """Update one BoardEntry in the cluster file, and return the ClusterConfig.
 
-        The first run that may give a node its config begins the cluster: its nodes are the first
-        configuration."""
-        with self._lock, _alone(self._path.parent):
+        The file is reloaded first, because a concurrent run may have changed it. The first run to
+        provision a node bootstraps the cluster: that run's nodes form the initial configuration.
+        """
+        with self._lock, _locked(self._path.parent):
             cluster = self._cluster = ClusterConfig.load(self._path)
             boards = cluster.boards
             cluster.boards = [entry if board.chip == entry.chip else board for board in boards]
@@ -322,8 +343,8 @@ class Flasher:
             cluster.save(self._path)
         return cluster
 
-    def _leave_others(self, port, board):
-        """A board that is new to us may have been in another cluster."""
+    def _leave_other_cluster(self, port, board):
+        """Wipe a new board's cluster state, asking first if it belongs to another cluster."""
         other = provision.config_of(board).get("cluster")
         if other and other != self._cluster.name:
             self._reporter.confirm(
@@ -333,14 +354,16 @@ class Flasher:
 
 
 def new_cluster(name):
-    """A ClusterConfig with a new secret and no boards."""
+    """Return a ClusterConfig with a new secret and no boards."""
     return ClusterConfig.create(name, [], host="", settings={"planned_voters": 5})
 
 
 @contextlib.contextmanager
-def _alone(folder):
-    """Let no other run change the cluster file in `folder` meanwhile: it waits. Windows and some
-    network drives cannot do that."""
+def _locked(folder):
+    """Lock `folder`, so that concurrent runs do not change its cluster file at the same time.
+
+    On Windows and some network drives, locking is unavailable and is skipped.
+    """
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(ImportError, OSError):
             import fcntl
@@ -351,26 +374,34 @@ def _alone(folder):
         yield
 
 
-def _each(do, items):
-    """Call `do(item)` for all `items` at the same time; returns the results."""
+def _parallel_map(do, items):
+    """Call `do(item)` for all `items` in parallel, and return the results."""
     if len(items) == 1:  # a browser has no threads
         return [do(item) for item in items]
-    # Its threads end with a Ctrl-C, which those of concurrent.futures do not.
+    # Unlike those of concurrent.futures, ThreadPool's threads terminate on Ctrl-C.
     with ThreadPool(len(items)) as pool:
         job = pool.map_async(do, items)
         while not job.ready():
-            job.wait(0.2)  # without a limit, Windows holds back a Ctrl-C until all is done
+            job.wait(0.2)  # without a timeout, Windows defers Ctrl-C until the job is done
         return job.get()
 
 
 def _config(cluster, board):
-    """config.json of a BoardEntry."""
+    """Return the contents of config.json for a BoardEntry."""
     return cluster.node_config(board.id) if board.role == NODE else cluster.collector_config()
 
 
 def destroy(path, reporter, ports):
-    """Have the boards at `ports` forget the cluster, and strike them from its file, which goes with
-    the last one. Returns [BoardEntry] of those that still remember it. Raises ClusterError."""
+    """Wipe the cluster state of the boards at `ports`, and remove them from the cluster file.
+
+    The file is deleted once it lists no boards.
+
+    Returns:
+        The BoardEntry of each board that still belongs to the cluster.
+
+    Raises:
+        ClusterError: The cluster file cannot be read or written.
+    """
     cluster = ClusterConfig.load(path)
     for port in ports:
         try:
@@ -391,9 +422,11 @@ def destroy(path, reporter, ports):
     return cluster.boards
 
 
-def _awake(port):
-    """The SerialBoard at `port`, at its prompt. One that was just started, or that sleeps for most
-    of the time, gets _START_S for that."""
+def _connect(port):
+    """Open the SerialBoard at `port`, and stop it at the REPL.
+
+    Retry for _START_S, because the board may be booting or in deep sleep.
+    """
     end = time.monotonic() + _START_S
     while True:
         try:
@@ -412,7 +445,7 @@ def _awake(port):
 
 
 def _console(port):
-    """What a board prints that does not start."""
+    """Capture the console output of a board that fails to boot."""
     with contextlib.suppress(BoardError), SerialBoard(port.name) as board:
         return "\n".join(board.lines(_CONSOLE_S))
     return ""

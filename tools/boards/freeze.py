@@ -1,9 +1,9 @@
-"""Puts Python modules into an official image of MicroPython, as frozen modules.
+"""Freezing of Python modules into a prebuilt official MicroPython image.
 
-A frozen module runs from flash: its code, names and constants need no heap. Usually, MicroPython's
-build compiles tables of these modules into the firmware. Here, we write the same tables after the
-constants of a finished application, so that nobody needs a compiler. If anything in the application
-is not as expected, we reject it.
+A frozen module runs from flash: its code, names and constants need no heap. Normally, MicroPython's
+build compiles the tables of these modules into the firmware. Here, the same tables are appended to
+the read-only data of a finished application, so no C toolchain is needed. An application with an
+unexpected layout is rejected.
 """
 
 import io
@@ -14,43 +14,51 @@ from collections.abc import Collection
 from raftnow.tools.boards import ImageError
 from raftnow.tools.boards.application import Application
 
-_PAGE = 0x10000  # Flash is mapped by pages.
-_STEP = 0x4000  # Constants grow by this, so that small changes of modules move nothing else.
+_PAGE = 0x10000  # bytes; flash is memory-mapped in pages
+_STEP = 0x4000  # bytes; read-only data grows in these steps, so small changes move nothing else
 
-# A pool of strings: previous pool, strings before, room, length, hashes, sizes; then the strings.
+# A qstr (interned string) pool: previous pool, number of strings in earlier pools, capacity,
+# length, hashes, sizes. The string pointers follow.
 _POOL = struct.Struct("<6I")
-_SORTED = 1 << 31  # a flag in the number of strings before
-_POOL_CAPACITY = 10  # the room in each pool of the official image
-_INTERNED = 25  # A shorter string constant is in a pool, as in MicroPython's own build.
+_SORTED = 1 << 31  # a flag in the number of strings in earlier pools
+_POOL_CAPACITY = 10  # the capacity field of each pool in the official image
+_INTERNED = 25  # bytes; shorter string constants are interned, as in MicroPython's own build
 
 
 def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
-    """Put `modules` into an official `application`; returns the new one. `modules`:
-    {"raftnow/raft/core.py": its .mpy file}, each compiled with this path as its name. A module
-    replaces the one of MicroPython with the same name, which is then called "official_...".
+    """Return a copy of an official application with `modules` frozen in.
 
-    Raises ImageError if we do not know the application, ValueError if a module is not possible."""
+    Args:
+        application: The application part of an official image.
+        modules: {path such as "raftnow/raft/core.py": .mpy data}, each compiled with its path as
+            the source name. If MicroPython has a frozen module of the same name, that one gets the
+            prefix "official_".
+
+    Raises:
+        ImageError: The application's layout is not recognised.
+        ValueError: A module cannot be frozen.
+    """
     image = Application(application)
     found = Interpreter(image)
     parsed = [Module(path, data) for path, data in modules.items()]
     tables = Tables(image.end, found.strings, found.types)
 
-    # MicroPython looks for strings first in the last pool, at a fixed address. We move that pool,
-    # and put an empty one there, which points to the new ones. It has no space, so that MicroPython
-    # adds no strings to it.
+    # String lookup starts at the last pool, which has a fixed address. We move that pool and put an
+    # empty one in its place, which links to the new strings. Its capacity is 0, so MicroPython
+    # never adds strings to it.
     length = image.read(found.pool, _POOL.format)[3]
     moved = tables.add(*image.read(found.pool, "%ds" % (_POOL.size + 4 * length)))
     pool = tables.add_strings(set().union(*[module.texts for module in parsed]), moved)
     image.write(found.pool, _words(pool, len(tables.strings), 0, 0))
 
-    # The code must use the new lists of modules.
+    # Redirect the code to the new module lists.
     frozen = {("official_" * (name in modules) + name): at for name, at in found.modules.items()}
     frozen |= {module.path: tables.add_module(module) for module in parsed}
     names = "".join(name + "\0" for name in [*frozen, ""]).encode()
     _redirect(image, found.addresses, tables.add(_words(*frozen.values())))
     _redirect(image, found.names, tables.add(names))
 
-    # ESP-IDF gives the pages after the constants to others. They must begin later now.
+    # ESP-IDF treats the pages after the read-only data as free address space. Shrink that region.
     taken = -(-len(tables.data) // _PAGE) * _PAGE
     start, end, size = image.read(found.region, "<3I")
     image.write(found.region, _words(start + taken, end, size - taken))
@@ -59,10 +67,19 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
 
 
 class Interpreter:
-    """Finds the tables of MicroPython in an Application. `strings`: all strings, sorted by number.
-    `pool`: the address of their last pool. `types`, `modules`: {name: address} of types and frozen
-    modules. `addresses`, `names`: where it lists these modules. `region`: the address of flash in
-    ESP-IDF's table of memory. Each table must exist exactly once."""
+    """The locations of MicroPython's tables in an Application.
+
+    Each table must be found exactly once, or the constructor raises ImageError.
+
+    Attributes:
+        strings: All interned strings, in qstr order.
+        pool: The address of the last qstr pool.
+        types: {name: address} of built-in types.
+        modules: {name: address} of frozen modules.
+        addresses: The address of the list of frozen modules.
+        names: The address of the list of their names.
+        region: The address of the flash entry in ESP-IDF's table of memory regions.
+    """
 
     def __init__(self, application: Application):
         self._application = application
@@ -76,7 +93,7 @@ class Interpreter:
 
     def _find_strings(self) -> tuple[int, list[str]]:
         pool, strings = 0, []
-        for _ in range(3):  # MicroPython has three pools of strings
+        for _ in range(3):  # MicroPython has three qstr pools
             header = _words(pool, len(strings) | (_SORTED if strings else 0), _POOL_CAPACITY)
             pools = [(at, self._read_pool(at)) for at in self._application.find(header)]
             pool, found = _only([pool for pool in pools if pool[1]], "strings")
@@ -84,7 +101,7 @@ class Interpreter:
         return pool, strings
 
     def _read_pool(self, address: int) -> list[str]:
-        """The strings of a pool; none if there is no pool."""
+        """Return the strings of the pool at `address`, or [] if there is no valid pool."""
         try:
             *_, length, hashes, sizes = self._read(address, _POOL.format)
             pointers = self._read(address + _POOL.size, "<%dI" % length)
@@ -100,8 +117,11 @@ class Interpreter:
         return [text.decode() for text in texts] if fits else []
 
     def _find_type(self, name: str) -> int:
-        """The address of a type. A table has its name, followed by this address. A type begins with
-        the address of `type`, flags, and the number of its name."""
+        """Return the address of the built-in type `name`.
+
+        The builtins table stores a type's name followed by its address. A type object starts with
+        the address of `type`, flags, and the qstr of its name.
+        """
         application, number, found = self._application, self.strings.index(name), set()
         for at in application.find(_words(_string(number))):
             (address,) = self._read(at + 4, "<I")
@@ -111,11 +131,14 @@ class Interpreter:
         return _only(found, "types")
 
     def _find_modules(self) -> tuple[int, int, dict[str, int]]:
-        """The list of names follows the list of addresses. A module begins with the address of the
-        numbers of its strings; the first string is its name."""
+        """Return (address of the module list, address of the name list, {name: address}).
+
+        The name list directly follows the module list. A module starts with a pointer to its qstr
+        table, whose first entry is its name.
+        """
         found = []
         for match in re.finditer(rb"(?:[\w/]+\.py\0)+\0", self._application.constants):
-            # Names begin at a multiple of 4: bytes before that belong to the last address.
+            # The names are 4-byte aligned: any earlier bytes belong to the last address.
             start = match.start() + 3 & ~3
             names = match[0][start - match.start() : -2].decode().split("\0")
             names_at = self._application.start + start
@@ -131,7 +154,11 @@ class Interpreter:
         return _only(found, "frozen modules")
 
     def _find_region(self) -> int:
-        """A region has start, end, size, buses, memories, abilities. Its addresses have 25 bits."""
+        """Return the address of the flash region's descriptor.
+
+        Its fields are start, end, size, buses, memory types and capabilities. Its addresses have 25
+        bits.
+        """
         start, end, found = self._application.start, self._application.end, []
         for at in range(start, end - 24, 4):
             first, behind, size, _, memories, _ = self._read(at, "<6I")
@@ -142,12 +169,12 @@ class Interpreter:
 
 
 def _redirect(image: Application, old: int, new: int) -> None:
-    """Change all code that loads the address `old`, so that it loads `new`."""
+    """Patch all code that loads the address `old` to load `new` instead."""
     changes = [(at, _words(new)) for at in image.find(_words(old))]  # Xtensa
     for register in range(1, 32):  # RISC-V
         (high, low), loads = _loads(old, register), _loads(new, register)
         for at in image.find(high, 2):
-            for then in (at + 4, at + 6, at + 8):  # There may be another instruction between them.
+            for then in (at + 4, at + 6, at + 8):  # another instruction may lie in between
                 if image.read(then, "4s")[0] == low:
                     changes += zip((at, then), loads, strict=True)
     if not changes:
@@ -157,27 +184,32 @@ def _redirect(image: Application, old: int, new: int) -> None:
 
 
 def _loads(address: int, register: int) -> tuple[bytes, bytes]:
-    """The two instructions with which a RISC-V loads an address: for its upper 20 bits, and for the
-    rest, which has a sign."""
+    """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
     high, low = address + 0x800 & 0xFFFFF000, address & 0xFFF
     return _words(high | register << 7 | 0x37), _words(low << 20 | register * 0x8080 | 0x13)
 
 
 class Module:
-    """Reads a .mpy file. `strings`: those that its code uses, as text, or as number if MicroPython
-    always has them. `constants`: its constants. `code`: (bytecode, [code of each function in it]).
-    `texts`: all strings that need a number. `path`: its path, from which programs import it."""
+    """A parsed .mpy file. The constructor raises ValueError if it cannot be frozen.
+
+    Attributes:
+        path: The path under which the module is imported.
+        strings: Its qstr table. Each entry is a string, or the number of a static qstr.
+        constants: Its constant objects.
+        code: (bytecode, [code of each nested function]).
+        texts: All strings that must be interned.
+    """
 
     def __init__(self, path: str, data: bytes):
         if path in ("boot.py", "main.py"):
-            raise ValueError("%s must stay a file, as users could not change it otherwise" % path)
+            raise ValueError("%s must stay a file, so that users can change it" % path)
         self.path = path
         self._file = io.BytesIO(data)
         magic, version, features, _ = self._file.read(4)
         if (magic, version) != (ord("M"), 6):
             raise ValueError("%s is not bytecode for MicroPython 1.27" % path)
-        if features >> 2:  # the processor that it has machine code for
-            raise ValueError("%s has machine code, which cannot run from there" % path)
+        if features >> 2:  # the architecture of its native code
+            raise ValueError("%s has machine code, which cannot be frozen" % path)
         self.texts = set()
         strings, constants = self._number(), self._number()
         self.strings = [self._string() for _ in range(strings)]
@@ -211,7 +243,7 @@ class Module:
             return tuple([self._constant() for _ in range(size)])
         data = self._file.read(size)
         if kind in (5, 6):
-            self._file.read(1)  # They end with a zero.
+            self._file.read(1)  # the terminating zero
         if kind == 5 and size < _INTERNED:
             self.texts.add(data.decode())
         return {5: bytes.decode, 6: bytes, 7: int, 8: float}[kind](data)
@@ -223,8 +255,17 @@ class Module:
 
 
 class Tables:
-    """Makes the tables of frozen modules. `data`: their bytes, for the address `address`.
-    `strings`: all strings, sorted by number. `types`: {name: address}."""
+    """A builder for the tables of frozen modules.
+
+    Args:
+        address: The address at which `data` will be mapped.
+        strings: The existing interned strings, in qstr order.
+        types: {name: address} of built-in types.
+
+    Attributes:
+        data: The tables built so far.
+        strings: All interned strings, including the added ones.
+    """
 
     def __init__(self, address: int, strings: list[str], types: dict[str, int]):
         self._address = address
@@ -235,14 +276,14 @@ class Tables:
         self.data = bytearray()
 
     def add(self, data: bytes, step: int = 4) -> int:
-        """Add `data`, if it is not there yet; returns its address, a multiple of `step`."""
+        """Append `data`, aligned to `step` bytes, unless already present. Return its address."""
         if (data, step) not in self._addresses:
             self.data += bytes(-len(self.data) % step) + data
             self._addresses[data, step] = self._address + len(self.data) - len(data)
         return self._addresses[data, step]
 
     def add_strings(self, texts: set[str], previous: int) -> int:
-        """Add a pool with those of `texts` that have no number yet; returns its address."""
+        """Add a qstr pool with those `texts` that are not interned yet. Return its address."""
         before = len(self.strings)
         self.strings = self.strings + sorted(texts.difference(self.strings))
         self._numbers = {text: number for number, text in enumerate(self.strings)}
@@ -250,20 +291,19 @@ class Tables:
         hashes = self.add(struct.pack("<%dH" % len(new), *map(_hash, new)))
         sizes = self.add(bytes(map(len, new)))
         pointers = [self.add(text + b"\0", 1) for text in new]
-        is_sorted = _SORTED if new else 0  # A search in an empty sorted pool would never end.
+        is_sorted = _SORTED if new else 0  # searching an empty sorted pool would never terminate
         header = previous, before | is_sorted, len(new), len(new), hashes, sizes
         return self.add(_words(*header, *pointers))
 
     def add_module(self, module: Module) -> int:
-        """Add a module; returns its address."""
+        """Add a module, and return its address."""
         numbers = [s if isinstance(s, int) else self._numbers[s] for s in module.strings]
         strings = self.add(struct.pack("<%dH" % len(numbers), *numbers))
         constants = self.add(_words(*map(self._constant, module.constants)))
         return self.add(_words(strings, constants, self._code(*module.code)))
 
     def _code(self, bytecode: bytes, functions: list) -> int:
-        """Add a function; returns its address. If it contains no functions, its bytecode is
-        enough."""
+        """Add a function, and return its address. One without children is just its bytecode."""
         address = self.add(bytecode, 1)
         if not functions:
             return address
@@ -272,7 +312,7 @@ class Tables:
         return self.add(struct.pack("<2x2B2I", 2, is_generator, address, pointers))
 
     def _constant(self, value) -> int:
-        """A constant as a word: either the value itself, or its address."""
+        """Encode a constant as an object word: an immediate value or a pointer."""
         if value is None or isinstance(value, bool):
             return {None: 6, False: 14, True: 30}[value]
         if isinstance(value, int) and -(1 << 30) <= value < 1 << 30:
@@ -282,7 +322,7 @@ class Tables:
         return self.add(_words(self._types[type(value).__name__]) + self._content(value))
 
     def _content(self, value) -> bytes:
-        """The bytes of an object after its type."""
+        """Encode the fields of an object that follow its type pointer."""
         if isinstance(value, tuple):
             return _words(len(value), *map(self._constant, value))
         if isinstance(value, float):
@@ -306,7 +346,7 @@ def _words(*numbers: int) -> bytes:
 
 
 def _string(number: int) -> int:
-    """The string with this number, as a word."""
+    """Encode qstr `number` as an object word."""
     return number << 3 | 2
 
 

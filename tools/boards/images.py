@@ -1,7 +1,7 @@
-"""Official images of MicroPython: from a file, the cache, or micropython.org.
+"""Official MicroPython images, loaded from a file, the cache or micropython.org.
 
-An image holds bootloader, partition table and application. We replace the table with ours
-(partitions.py).
+An image contains the bootloader, the partition table and the application. The table is replaced
+with raftnow's (partitions.py).
 """
 
 import contextlib
@@ -25,8 +25,14 @@ _MAGIC = 0xE9
 
 
 class Kind(NamedTuple):
-    """A chip that we flash: `name` as esptool says it, `release` as MicroPython calls its build,
-    `offset` of an image in flash, `number` in an image's header."""
+    """A supported chip model.
+
+    Attributes:
+        name: Its name in esptool.
+        release: The name of its MicroPython build.
+        offset: The flash address at which an image starts.
+        number: Its chip id in an image header.
+    """
 
     name: str
     release: str
@@ -46,7 +52,7 @@ KINDS = {
     )
 }
 WIFI_6 = (KINDS["ESP32-C5"].number, KINDS["ESP32-C6"].number)  # they send at 1 Mbit/s only
-# Of the official images of RELEASE.
+# The digests of the official images of RELEASE.
 SHA256 = {
     "ESP32": "aa4be80ec695911ba0f13f7558e559ce540f90efbf40c23b853ca49162136b9f",
     "ESP32-S2": "c3fc7922a28014345b5105ad125bd54a63007c17070c64c8c8caa00bec8cf141",
@@ -58,9 +64,20 @@ SHA256 = {
 
 
 class Image:
-    """A whole image, `data`, for one chip. `bootloader`, `table`, `application`: (address, bytes).
+    """A complete flash image for one chip model.
 
-    `source` is how errors call it. Raises ImageError if it is not for this chip, or too old.
+    Args:
+        kind: The chip model.
+        data: The contents of the image file.
+        source: The image's name in error messages.
+
+    Attributes:
+        bootloader: (flash address, bytes) of the bootloader.
+        table: The same for the raftnow partition table.
+        application: The same for the application.
+
+    Raises:
+        ImageError: The image is for another chip, is too old, or has an unsupported layout.
     """
 
     def __init__(self, kind: Kind, data: bytes, source: object = "this file"):
@@ -72,7 +89,7 @@ class Image:
             raise ImageError(
                 "%s is for the %s, and this board has an %s"
                 % (source, names.get(number, "chip %d" % number), kind.name),
-                "take %s from micropython.org/download" % kind.release,
+                "download %s from micropython.org/download" % kind.release,
             )
         version = re.search(rb"v(\d+)\.(\d+)\.[^ \0]* on \d{4}-", data)
         if version is None or tuple(map(int, version.groups())) < OLDEST:
@@ -93,7 +110,11 @@ class Image:
 
 
 def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
-    """The Image in a `file`, else the official one, which is downloaded once. Raises BoardError."""
+    """Load the image in `file`, or else the official image, which is downloaded once.
+
+    Raises:
+        BoardError: The image cannot be read, downloaded or used.
+    """
     if not file:
         return Image(kind, _official(kind))
     try:
@@ -103,7 +124,7 @@ def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
 
 
 def is_here(kind: Kind) -> bool:
-    """True if `get` needs no network for the official image."""
+    """Return whether the official image is cached, so that `get` needs no network."""
     path = cache_path(kind)
     return path.exists() and _is_official(kind, path.read_bytes())
 
@@ -117,7 +138,7 @@ def _official(kind):
     path = cache_path(kind)
     if is_here(kind):
         return path.read_bytes()
-    why = "what came is something else"  # a page of the hotel's Wi-Fi, for example
+    why = "the checksum does not match"  # a captive portal's page, for example
     try:
         with urllib.request.urlopen(URL + path.name, timeout=30) as answer:
             data = answer.read()
@@ -125,13 +146,14 @@ def _official(kind):
         data, why = b"", str(error)
     if not _is_official(kind, data):
         advice = "go online"
-        if "CERTIFICATE" in why:  # Python from python.org has none on a Mac until one does that
+        # Python from python.org has no root certificates on a Mac by default.
+        if "CERTIFICATE" in why:
             advice = "on a Mac, open 'Install Certificates.command' in Python's folder"
         raise BoardError(
             "MicroPython cannot be downloaded from micropython.org (%s): %s, or fetch %s elsewhere"
-            " and name it with --image" % (why, advice, path.name)
+            " and pass it with --image" % (why, advice, path.name)
         )
-    with contextlib.suppress(OSError):  # the disk may be full: then the next run downloads it, too
+    with contextlib.suppress(OSError):  # if the disk is full, the next run downloads it again
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
     return data

@@ -1,7 +1,7 @@
-"""Measures how fast a board is: `raftnow measure`.
+"""The `raftnow measure` command: benchmarks a board.
 
-We have no boards. The measurements of users show us where the simulator, the benchmarks and the
-virtual boards are wrong.
+The project has no physical boards. Users' measurements show where the simulator, the benchmarks and
+the virtual boards are inaccurate.
 """
 
 import ast
@@ -16,11 +16,11 @@ from raftnow.tools.boards.serial import SerialBoard
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
 FOLDER = "saved"  # the folder in which 'raftnow flash' saves files, too
-# {what is measured: the expression for measure_on_board.py}
+# {label: expression to evaluate in measure_on_board.py}
 FIGURES = {
-    "a turn of the loop without work, us": "median_us(driver.step)",
-    "making and signing a heartbeat, us": "median_us(driver.codec.encode, message, frame)",
-    "reading a heartbeat, us": "decode_us()",
+    "an idle iteration of the main loop, us": "median_us(driver.step)",
+    "encoding and authenticating a heartbeat, us": "median_us(driver.codec.encode, message, frame)",
+    "decoding a heartbeat, us": "decode_us()",
     "a garbage collection, us": "median_us(gc.collect)",
     "erasing a flash sector, and writing 256 bytes, us": "flash_us(256)",
     "heap in use, and free, bytes": "gc.mem_alloc(), gc.mem_free()",
@@ -29,45 +29,54 @@ FIGURES = {
 _FRAMES = 200
 _FRAME_BYTES = 100
 _RATES = ("1M", "2M", "5M", "11M", "6M", "12M", "24M", "54M")  # MicroPython's names
-_BEFORE_S = 0.3  # after this time, the other board listens
+_BEFORE_S = 0.3  # time for the receiver to start listening
 
 
 def measure_board(port):
-    """Measure the board at `port`; returns {what is measured: value}. A value is None if the board
-    cannot tell. BoardError if it does not have our firmware."""
+    """Benchmark the board at `port`.
+
+    Returns:
+        {label: value}. A value is None if its measurement failed.
+
+    Raises:
+        BoardError: The board does not respond, or lacks the raftnow firmware.
+    """
     with SerialBoard(port) as board:
         about = _prepare(board)
         return about | {what: _ask(board, call) for what, call in FIGURES.items()}
 
 
-def listen(sender, hearer):
-    """Send frames from the board at the port `sender` to that at `hearer`, at each rate. Returns
-    the same."""
+def listen(sender, receiver):
+    """Send frames between the boards at two ports, at each rate.
+
+    Returns:
+        {label: [duration in ms, frames received, frames dropped by a full buffer, RSSI in dBm]}.
+    """
     found = {}
     with (
         SerialBoard(sender) as first,
-        SerialBoard(hearer) as second,
-        ThreadPoolExecutor(1) as beside,
+        SerialBoard(receiver) as second,
+        ThreadPoolExecutor(1) as pool,
     ):
         for board in (first, second):
             _prepare(board)
         for rate in _RATES:
-            hearing = beside.submit(_ask, second, "receive()")
+            receiving = pool.submit(_ask, second, "receive()")
             time.sleep(_BEFORE_S)
             took_ms = _ask(first, "send('RATE_%s', %d, %d)" % (rate, _FRAMES, _FRAME_BYTES))
             what = "%d frames at %s: ms, received, lost in a full buffer, dBm" % (_FRAMES, rate)
-            found[what] = [took_ms, *(hearing.result() or ())]
+            found[what] = [took_ms, *(receiving.result() or ())]
     return found
 
 
 def save(report, folder=FOLDER):
-    """Write the measurements to a new file in `folder`; returns its path."""
+    """Write the measurements to a new file in `folder`, and return its path."""
     name = time.strftime("measured-%Y-%m-%d-%H%M%S.json")
     return files.save(pathlib.Path(folder), name, json.dumps(report, indent=1).encode())
 
 
 def _prepare(board):
-    """Run measure_on_board.py on the board; returns what kind of board it is."""
+    """Load measure_on_board.py on the board, and return its model and MicroPython version."""
     identity = provision.identify(board)
     if not identity.is_ours:
         text = "the board at %s does not have our firmware: run 'raftnow flash' first"
@@ -78,7 +87,7 @@ def _prepare(board):
 
 
 def _ask(board, call):
-    """The value of the expression `call` on the board; None if it fails."""
+    """Evaluate the expression `call` on the board. Return None if that fails."""
     try:
         return ast.literal_eval(board.run("print((%s))" % call))
     except (BoardError, ValueError, SyntaxError):

@@ -1,7 +1,6 @@
-"""`raftnow measure` runs this on a board. The board acts as a member of a cluster without other
-boards.
+"""The part of `raftnow measure` that runs on the board, as a node whose peers are absent.
 
-It saves nothing. It changes only one sector of the journal's flash, which is not in use.
+It persists nothing, and touches only one unused sector of the journal partition.
 """
 
 import gc
@@ -19,17 +18,17 @@ from raftnow.firmware.storage.base import JournalStorage
 from raftnow.firmware.storage.journal import Journal
 from raftnow.raft.message import APPEND, Message
 
-_TIMES = 31  # measure so often, and take the median
+_TIMES = 31  # samples per median
 _ERASE = 6  # ioctl
 _MARK = b"raftnow measure"
-_FIRST_MS = 5000  # wait this long for the first frame
-_NEXT_MS = 500  # and this long for each further one
+_FIRST_MS = 5000  # timeout for the first frame
+_NEXT_MS = 500  # timeout for each further frame
 _SEND_MS = 10_000
 _OWN = {"id": 1, "cluster": "measure", "secret": "00" * 16, "voters": [1, 2, 3]}
 
 
 class _Forgetful(JournalStorage):
-    """A storage that saves nothing (firmware.storage.ring_storage)."""
+    """A journal storage that discards everything."""
 
     def find(self):
         pass
@@ -98,13 +97,15 @@ def median_us(run, *arguments):
 def decode_us():
     length = driver.codec.encode(message, frame)
     if driver.codec.decode(frame, length, message) is not None:
-        raise ValueError("a frame of its own is rejected")
+        raise ValueError("the codec dropped a frame that it encoded")
     return median_us(driver.codec.decode, frame, length, message)
 
 
 def flash_us(size):
-    """(time for erasing a sector, time for writing `size` bytes), done like the journal. If the
-    power is cut meanwhile, the journal erases the sector later."""
+    """Return the times in us to erase a sector and to write `size` bytes, as the journal does.
+
+    If the power fails meanwhile, the journal erases the sector later.
+    """
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
     storage = ring_storage.RingStorage(partition)
     storage.find()
@@ -120,8 +121,7 @@ def flash_us(size):
 
 
 def send(name, count, size):
-    """Send `count` frames of `size` bytes; returns how many ms it took. `name`: the rate's name in
-    the module `espnow`."""
+    """Send `count` frames of `size` bytes at the `espnow` rate `name`. Return the time in ms."""
     import espnow
 
     radio.espnow.config(rate=getattr(espnow, name))
@@ -139,8 +139,11 @@ def send(name, count, size):
 
 
 def receive():
-    """Receive the frames of another board's `send`. Returns (frames received, frames lost because
-    the receive buffer was full, dBm)."""
+    """Receive the frames from another board's `send`.
+
+    Returns:
+        (frames received, frames dropped because the receive buffer was full, mean RSSI in dBm).
+    """
     count = dbm = 0
     full = radio.counts()[1]
     end_ms = time.ticks_add(time.ticks_ms(), _FIRST_MS)

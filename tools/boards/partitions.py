@@ -67,8 +67,7 @@ def unpack(table: bytes) -> list[PartitionEntry]:
 
 
 def with_file_system(partitions: Iterable[PartitionEntry]) -> list[PartitionEntry]:
-    """Add `vfs`, as MicroPython does at boot: it takes the rest of the flash, here of the smallest
-    one that we support."""
+    """Append `vfs`, as MicroPython does at boot, sized for the smallest supported flash."""
     partitions = list(partitions)
     end = max(partition.end for partition in partitions)
     return [*partitions, PartitionEntry(TYPE_DATA, _SUBTYPE_VFS, end, MIN_FLASH_BYTES - end, "vfs")]

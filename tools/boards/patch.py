@@ -1,5 +1,7 @@
-"""Sends changed modules of the firmware to all nodes by radio: `raftnow update --radio`. On the
-nodes, firmware.apps.patches loads them."""
+"""The `raftnow update --radio` command: sends changed firmware modules to all nodes.
+
+On the nodes, firmware.apps.patches loads them.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -16,8 +18,8 @@ from raftnow.tools.boards.apps import PackedApp, pack, push
 from raftnow.tools.boards.source import check_size
 from raftnow.tools.boards.update import rolling
 
-# A patch may use 15 KB of heap. Our modules need 1.1 times their size there on average, and at most
-# 1.5 times if they have more than 1 KB.
+# A patch may use 15 KB of heap. Once loaded, our modules take 1.1 times their file size on average,
+# and at most 1.5 times if they are larger than 1 KB.
 SIZE_MAX = 10 * 1024
 ANSWER_S = 10
 _HASH_SIZE = 4
@@ -26,15 +28,28 @@ _CABLE = "%s: " + _INSTEAD
 
 
 class Firmware(NamedTuple):
-    """Of a node: number of the `patch` that is in place, `hashes` of the sources of the rest."""
+    """The firmware that a node runs.
+
+    Attributes:
+        patch: The number of the active patch, or 0 for none.
+        hashes: The concatenated source hashes of the frozen modules.
+    """
 
     patch: int
     hashes: bytes
 
 
 def update(link: Link, on_progress: Callable[[str], None], root: Path = build.ROOT) -> None:
-    """Make all nodes run the sources in `root`. `on_progress(text)` is called at each step. Raises
-    BoardError if that needs USB, or if a node does not come back with the patch."""
+    """Patch all nodes, one at a time, so that they run the sources in `root`.
+
+    Args:
+        link: The Link to the cluster.
+        on_progress: Called with a message at each step.
+        root: The source tree.
+
+    Raises:
+        BoardError: The change requires USB, or a node did not come back with the patch.
+    """
     nodes = {node: found for node in link.present() if (found := read_firmware(link, node))}
     hashes = {firmware.hashes for firmware in nodes.values()}
     if len(hashes) != 1:
@@ -46,40 +61,48 @@ def update(link: Link, on_progress: Callable[[str], None], root: Path = build.RO
     elif patch.number:
         on_progress("%s: %.1f KB for %d nodes" % (patch.name, len(patch.bundle) / 1024, len(nodes)))
     else:
-        on_progress("back to the firmware that came by cable")
+        on_progress("reverting to the firmware that was installed by USB")
     if patch.number:
         push(link, patch, list(nodes))
-    # Also if no node needs it: a user may have requested another patch, and then pressed Ctrl-C.
+    # Sent even if no node needs it: a user may have requested another patch, then pressed Ctrl-C.
     link.admin_request(ADMIN_PATCH, patch.number, ANSWER_S)
     leader = link.wait_leader(ANSWER_S)
     for node in sorted(waiting, key=lambda node: node == leader):
         try:
             rolling(link, [_RadioTarget(link, node, patch.number)], on_progress)
             if read_firmware(link, node) != (patch.number, nodes[node].hashes):
-                text = "node %d fails with this, and runs without it: 'raftnow logs' says why"
+                text = "node %d fails with this patch, and runs without it: see 'raftnow logs'"
                 raise BoardError(text % node)
         except BoardError:
-            # the other nodes do not get it
+            # Roll back, so that the remaining nodes do not load the patch.
             link.admin_request(ADMIN_PATCH, nodes[node].patch, ANSWER_S)
             raise
 
 
 def read_firmware(link: Link, node: int) -> Firmware | None:
-    """The Firmware of node `node`; None if it does not answer."""
-    told = link.read(node, ANSWER_S, STALE, FIRMWARE).values_as(bytes)
+    """Return the Firmware of `node`, or None if it does not respond."""
+    reply = link.read(node, ANSWER_S, STALE, FIRMWARE).values_as(bytes)
     return (
-        Firmware(int.from_bytes(told[:_HASH_SIZE], "little"), told[_HASH_SIZE:]) if told else None
+        Firmware(int.from_bytes(reply[:_HASH_SIZE], "little"), reply[_HASH_SIZE:])
+        if reply
+        else None
     )
 
 
 def make(hashes: bytes, root: Path = build.ROOT) -> PackedApp:
-    """What nodes whose firmware has these `hashes` lack of the sources in `root`; its number is 0
-    if they lack nothing. Raises BoardError if that takes a cable."""
+    """Build a patch from the sources in `root` whose hash is not among `hashes`.
+
+    Returns:
+        The patch. Its number is 0 if nothing has changed.
+
+    Raises:
+        BoardError: A module does not compile, or the change can only be installed by USB.
+    """
     known = {hashes[at : at + _HASH_SIZE] for at in range(0, len(hashes), _HASH_SIZE)}
     changed = [
         path[1:].removeprefix("raftnow/")
-        for path, one in build.source_hashes(root).items()
-        if one not in known
+        for path, digest in build.source_hashes(root).items()
+        if digest not in known
     ]
     if not changed:
         return PackedApp("", b"", 0)
@@ -102,7 +125,7 @@ def make(hashes: bytes, root: Path = build.ROOT) -> PackedApp:
 
 
 def needed_at_start(root: Path) -> set[str]:
-    """The source files that boards load before a patch."""
+    """Return the source files that a board imports before it loads a patch."""
     needed = set()
     pending = ["boot.py"]
     while pending:
@@ -119,7 +142,7 @@ def needed_at_start(root: Path) -> set[str]:
 
 
 class _RadioTarget:
-    """A node for tools.boards.update.rolling."""
+    """A target for tools.boards.update.rolling that restarts a node into a patch."""
 
     def __init__(self, link, node, number):
         self.node = node

@@ -1,4 +1,4 @@
-"""Serial ports that may have a board: by the makers of the USB chips on ESP32 boards."""
+"""Discovery of serial ports, by the USB vendor ids that ESP32 boards use."""
 
 import json
 import pathlib
@@ -17,42 +17,50 @@ _MAKERS = {
 
 @dataclass(eq=False)
 class Port:
-    """A serial port. `loader`: as esptool takes it, the same but for stand-ins."""
+    """A serial port that may have a board."""
 
-    name: str  # as mpremote takes it
-    loader: str = ""
-    location: str | None = None  # of the plug, if the system tells
-    chip: str | None = None  # the board's Wi-Fi MAC in hexadecimal, if its USB tells
+    name: str  # for mpremote
+    loader: str = ""  # for esptool; differs from `name` only for fake chips
+    location: str | None = None  # the physical USB socket, if the OS reports it
+    chip: str | None = None  # the board's Wi-Fi MAC in hex, if it is the USB serial number
 
     def __post_init__(self):
         self.loader = self.loader or self.name
 
     def find_again(self):
-        """A chip with USB of its own may come back under another name when other software runs."""
+        """Refresh `name`: a chip with native USB may re-enumerate under another name."""
         for port in find():
             if self.location and port.location == self.location:
                 self.name = port.name
 
 
 def find():
-    """[Port] of this computer, in the order of their names."""
+    """Return this host's candidate Ports, sorted by name."""
     from serial.tools import list_ports
 
-    there = [port for port in sorted(list_ports.comports()) if port.vid in _MAKERS]
+    present = [port for port in sorted(list_ports.comports()) if port.vid in _MAKERS]
     return [
         Port(port.device, "", port.location, (port.serial_number or "").replace(":", "").lower())
-        for port in there
+        for port in present
     ]
 
 
 def _virtual(path):
-    """The Port of a virtual board: rigs/virtual/process.py."""
+    """Return the Port of a virtual board (see rigs/virtual/process.py)."""
     return Port(str(path), chip=json.loads(path.with_name("settings.json").read_text())["mac"])
 
 
 def choose(named, want_all, cluster=""):
-    """The ports to work on: those `named`, or all, or the only one. The virtual boards of a
-    `cluster` have theirs beside its file. BoardError: none, or which?"""
+    """Select the ports to work on.
+
+    Args:
+        named: Port names given by the user. If empty, ports are discovered.
+        want_all: Accept more than one discovered port.
+        cluster: The cluster file. Ports of virtual boards next to it replace the host's ports.
+
+    Raises:
+        BoardError: No board was found, or several without `want_all`.
+    """
     virtual = sorted(pathlib.Path(cluster).parent.glob("*/port")) if cluster else []
     found = {port.name: port for port in [*map(_virtual, virtual)] or find()}
     if named:
@@ -64,7 +72,7 @@ def choose(named, want_all, cluster=""):
         )
     if len(found) > 1 and not want_all:
         raise BoardError(
-            "there are %d boards (%s): say --all, or which with --port"
+            "there are %d boards (%s): pass --all, or select one with --port"
             % (len(found), ", ".join(found))
         )
     return list(found.values())

@@ -1,6 +1,6 @@
-"""What a board has as files: what starts the firmware, the config, an app of its owner's.
+"""Provisioning of a board's files: the boot files, the config and the user's app.
 
-The firmware's modules are no files: they are frozen into MicroPython (tools/boards/firmware.py).
+The firmware's modules are not files: they are frozen into MicroPython (tools/boards/firmware.py).
 """
 
 import contextlib
@@ -15,7 +15,7 @@ from raftnow.tools.boards.serial import SerialBoard
 CONFIG = "/config.json"
 _APP, _SOURCE = "/app.mpy", "/app.py"
 _LOGS = ("/boot.log", "/crash.old", "/crash.log")
-_UP, _UP_S = ", up", 10  # what a board says when it takes part
+_UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
 
 _IDENTIFY = """
 import binascii, esp32, json, network, os
@@ -48,7 +48,7 @@ end = bytearray(32)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(%d, end, %d)
 print(binascii.hexlify(end).decode())
 """
-# The order is that of what a restart in between may find: without a config, nothing runs.
+# The config is deleted first: without it, the firmware does not start after an interruption.
 _FORGET = """
 import os, esp32
 for name in os.listdir("/"):
@@ -71,34 +71,34 @@ nvs.commit()
 
 
 class BoardIdentity(NamedTuple):
-    """What MicroPython says of its board."""
+    """A board's identity and state, as reported by MicroPython."""
 
-    chip: str  # its Wi-Fi MAC in hexadecimal digits
-    machine: str  # that MicroPython was built for
-    is_ours: bool = True  # it has our firmware, our partition table, and a mounted file system
-    has_joined: bool = True  # it has had a journal since its flash was erased
-    patch: int = 0  # the changes to our firmware that came by radio; below 0: they are void
-    number: int | None = None  # of the kind of chip; None: a virtual board
+    chip: str  # the Wi-Fi MAC in hex
+    machine: str  # the hardware that MicroPython was built for
+    is_ours: bool = True  # has the raftnow firmware and partition table, and a mounted file system
+    has_joined: bool = True  # has had a journal since its flash was erased
+    patch: int = 0  # the number of the firmware patch; negative if the patch is disabled
+    number: int | None = None  # the chip model (images.Kind.number); None for a virtual board
 
 
 def identify(board):
-    """The BoardIdentity of a tools.boards.serial.SerialBoard."""
+    """Return the BoardIdentity of a tools.boards.serial.SerialBoard."""
     try:
         identity = BoardIdentity(*json.loads(board.run(_IDENTIFY)))
         if re.fullmatch("[0-9a-f]{12}", identity.chip):
             return identity
     except (ValueError, TypeError):
         pass
-    raise BoardError("the board at %s does not say which one it is: run this again" % board.port)
+    raise BoardError("the board at %s did not identify itself: run this again" % board.port)
 
 
 def runs(board, application):
-    """True if the board runs this application, which ends with its SHA-256."""
+    """Return whether the board runs `application`, by comparing the trailing SHA-256."""
     return board.run(_END % divmod(len(application) - 32, 4096)).strip() == application[-32:].hex()
 
 
 def config_of(board):
-    """What is in the board's config file; {} if there is none. BoardError if nobody can tell."""
+    """Return the board's config, or {} if missing or invalid. Raise BoardError if unreadable."""
     if CONFIG not in board.files():
         return {}
     try:
@@ -109,24 +109,34 @@ def config_of(board):
 
 
 def forget(board):
-    """Make a board new to every cluster: no config, no journal, no mark that it has joined one."""
+    """Wipe a board's cluster state: config, apps, patches, journal and the "joined" flag."""
     board.run(_FORGET)
 
 
 def compiled_app(path):
-    """{path on the board: bytes} of the app in the file `path`, compiled: a board lacks the
-    memory for that. BoardError names the line of a mistake, or says that it is too long."""
+    """Compile the app in `path` on the host, because a board lacks the memory to do so.
+
+    Returns:
+        {path on the board: .mpy data}.
+
+    Raises:
+        BoardError: The app is too large, or has an error. The message names the line.
+    """
     module = source.compiled(path, _SOURCE[1:])
     source.check_app_size(path.name, len(module))
     return {_APP: module}
 
 
 def logs(port):
-    """{path: text}: what the board at `port` has noted of its crashes. It restarts, and is up again
-    when this returns."""
+    """Return the crash logs of the board at `port`, as {path: text}.
+
+    This restarts the board, and waits for it to come up.
+    """
     with SerialBoard(port) as board:
-        there = board.files()
-        noted = {path: board.read(path).decode(errors="replace") for path in _LOGS if path in there}
+        present = board.files()
+        noted = {
+            path: board.read(path).decode(errors="replace") for path in _LOGS if path in present
+        }
         board.restart()
         with contextlib.suppress(BoardError):  # it may crash again
             board.wait_for(_UP, _UP_S)
@@ -134,14 +144,16 @@ def logs(port):
 
 
 def provision(board, files, config):
-    """Put `files` and `config` on a board; returns how many it did not have. The config comes last:
-    without one, nothing runs."""
-    there = board.files()
+    """Write `files` and `config` to a board, and return the number of files that changed.
+
+    The config is written last, because the firmware does not start without one.
+    """
+    present = board.files()
     sent = 0
     for path, data in (files | {CONFIG: json.dumps(config).encode()}).items():
-        if there.get(path) != hashlib.sha256(data).hexdigest():
+        if present.get(path) != hashlib.sha256(data).hexdigest():
             board.write(path, data)
             sent += 1
-    if _APP in files and _SOURCE in there:
-        board.delete(_SOURCE)  # MicroPython would take it first
+    if _APP in files and _SOURCE in present:
+        board.delete(_SOURCE)  # MicroPython would import it in preference to the .mpy
     return sent

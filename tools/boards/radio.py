@@ -1,4 +1,4 @@
-"""Shows how well the nodes hear each other, how busy the channel is, and what to do."""
+"""The `raftnow radio` report: link quality between nodes, channel utilization, and advice."""
 
 from raftnow.firmware.admin import NEIGHBOURS
 from raftnow.firmware.radio.airtime import FARTHEST, airtime_us
@@ -9,17 +9,24 @@ from raftnow.tools.sim.rates import MBITS, RATES
 
 LISTEN_S = 10
 READ_S = 3
-FRAMES_MIN = 20  # with fewer frames, we do not calculate the loss
+FRAMES_MIN = 20  # with fewer frames, no loss rate is reported
 LOSS_HIGH = 0.1
-LOUD_DBM = -70  # if a link is this strong, distance is not the reason for lost frames
-SPARE_DB = 10  # a link should be this much stronger than necessary, as people and doors move
-AIRTIME_HIGH = 0.25  # a high share for the cluster's frames; its limit is 30 % (raft.settings)
+LOUD_DBM = -70  # above this RSSI, distance does not explain lost frames
+SPARE_DB = 10  # fade margin, because people and doors move
+AIRTIME_HIGH = 0.25  # the cluster's share of airtime; its budget is 30 % (raft.settings)
 
 
 def listen(cluster, seconds: float = LISTEN_S):
-    """Listen for this time; returns a dict for JSON. `links`: (from, to, dBm, loss). `airtime`: the
-    share of the time in which the cluster's frames used the channel. `rate`: the rate of the
-    nodes. `allows`: the fastest rate that works here. Raises LinkError."""
+    """Measure the radio links of `cluster` for `seconds`.
+
+    Returns:
+        A JSON-serializable dict. `links` lists (from, to, RSSI in dBm, loss rate). `airtime` is the
+        fraction of time that the cluster occupied the channel. `rate` is the configured rate, and
+        `allows` the fastest rate that all links support.
+
+    Raises:
+        LinkError: The cluster is unreachable.
+    """
     used_us = 0
 
     def count(heard):
@@ -34,7 +41,7 @@ def listen(cluster, seconds: float = LISTEN_S):
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         second = {node: _table(link, node) for node in nodes}
         channel = link.client.subscription.channel
-    links = [one for to in nodes for one in _links(to, first[to], second[to], nodes)]
+    links = [item for to in nodes for item in _links(to, first[to], second[to], nodes)]
     silent = [node for node in nodes if second[node] is None]
     found = {"channel": channel, "airtime": round(airtime, 4), "nodes": nodes, "links": links}
     found |= {"rate": cluster.rate, "allows": allowed_rate(links)}
@@ -46,7 +53,7 @@ def _table(link, node):
 
 
 def _links(to, before, after, nodes):
-    """(from, to, dBm, loss) for node `to`, from two of its tables: `before` and `after`."""
+    """Yield (from, to, dBm, loss) for node `to`, from two readings of its neighbour table."""
     for sender, (rssi, heard, missed) in (after or {}).items():
         if sender not in nodes:
             continue
@@ -60,28 +67,27 @@ def _links(to, before, after, nodes):
 
 
 def allowed_rate(links):
-    """The fastest rate at which all nodes hear each other, as any of them may become the
-    leader."""
+    """Return the fastest rate that works on every link, because any node may become leader."""
     weakest = min((rssi for _, _, rssi, _ in links), default=0)
-    able = (rate for rate, mbits in MBITS.items() if weakest - SPARE_DB >= RATES[mbits].dbm)
-    return next(able, FARTHEST)
+    usable = (rate for rate, mbits in MBITS.items() if weakest - SPARE_DB >= RATES[mbits].dbm)
+    return next(usable, FARTHEST)
 
 
 def advice(links, silent, airtime, channel):
-    """Sentences that say what to do."""
+    """Yield one line of advice for each problem."""
     for node in silent:
-        yield "node %d does not answer: switch it on, or move it nearer" % node
-    bad = [one for one in links if one[3] is not None and one[3] > LOSS_HIGH]
-    loud = [one for one in bad if one[2] > LOUD_DBM]
-    if len(loud) > len(bad) / 2:
-        others = [str(one) for one in (1, 6, 11) if channel is None or abs(one - channel) > 3]
-        yield "strong frames get lost, as others use channel %s: move to channel %s" % (
+        yield "node %d does not answer: switch it on, or move it closer" % node
+    bad = [item for item in links if item[3] is not None and item[3] > LOSS_HIGH]
+    strong = [item for item in bad if item[2] > LOUD_DBM]
+    if len(strong) > len(bad) / 2:
+        others = [str(item) for item in (1, 6, 11) if channel is None or abs(item - channel) > 3]
+        yield "strong frames are lost to interference on channel %s: move to channel %s" % (
             "-" if channel is None else channel,
             " or ".join(others),
         )
     for sender, to, rssi, loss in bad:
         if rssi <= LOUD_DBM:
-            text = "node %d misses %d %% of the frames of node %d (%d dBm): move them nearer"
+            text = "node %d misses %d %% of the frames from node %d (%d dBm): move them closer"
             yield text % (to, round(100 * loss), sender, rssi)
     if airtime > AIRTIME_HIGH:
         text = "the cluster uses %d %% of the channel: change values less often"
@@ -89,21 +95,21 @@ def advice(links, silent, airtime, channel):
 
 
 def lines(found):
-    """`found` as text: a row for each node that listens, a column for each that sends."""
+    """Format the result of `listen`, with a row per receiver and a column per sender."""
     yield "radio channel %s: the cluster uses %.1f %% of it" % (
         found["channel"] or "-",
         100 * found["airtime"],
     )
-    yield "the fastest rate that works here is '%(allows)s'; cluster.toml says '%(rate)s'" % found
+    yield "the fastest rate that works here is '%(allows)s'; cluster.toml sets '%(rate)s'" % found
     yield ""
     by = {(sender, to): (rssi, loss) for sender, to, rssi, loss in found["links"]}
     rows = [["", *("node %d" % node for node in found["nodes"])]]
     for to in found["nodes"]:
         cells = [_cell(by.get((sender, to)), sender == to) for sender in found["nodes"]]
-        rows.append(["node %d hears" % to, *cells])
+        rows.append(["received by node %d" % to, *cells])
     yield from table(rows)
     yield ""
-    yield from found["advice"] or ["the nodes hear each other well"]
+    yield from found["advice"] or ["all links are good"]
 
 
 def _cell(known, is_itself):

@@ -1,7 +1,8 @@
-"""Saves a cluster after most of its nodes are gone for good.
+"""Disaster recovery after the permanent loss of a quorum.
 
-The node with the newest log goes on alone, as the only member of a new generation of the cluster
-(firmware.membership.recovery). It must be on USB. All other nodes then join by themselves.
+The node with the most up-to-date log becomes the only member of a new generation of the cluster
+(firmware.membership.recovery). It must be connected by USB. The other nodes then rejoin
+automatically.
 """
 
 import json
@@ -13,18 +14,23 @@ from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import STALE, STATUS, VOTER
 from raftnow.tools.boards import BoardError
 
-LISTEN_S = 4  # all nodes report twice in this time, and any election is over
+LISTEN_S = 4  # long enough for two status reports per node, and for any election to finish
 LEADER_S = 20
 CONFIG = "/config.json"
 
 
 @dataclass(slots=True)
 class Survivors:
-    """The nodes that are left of a cluster without a leader. `logs`: {node: (term, index) of its
-    last entry}. `goes_on`: the node with the newest log (§5.4.1), as (id, incarnation, chip)."""
+    """The remaining nodes of a cluster that has no leader.
+
+    Attributes:
+        logs: {node id: (term, index) of its last entry}.
+        seed: (id, incarnation, chip) of the node with the most up-to-date log (§5.4.1).
+        voters: The ids of all voters in that node's configuration.
+    """
 
     logs: dict[int, tuple[int, int]]
-    goes_on: tuple[int, int, int]
+    seed: tuple[int, int, int]
     voters: list[int]
 
     @property
@@ -33,11 +39,14 @@ class Survivors:
 
 
 def examine(cluster):
-    """Find the `Survivors` of `cluster`. Raises BoardError if it has a leader or could get one, and
-    LinkError.
+    """Find the Survivors of `cluster`.
 
-    If no node of its generation is heard, an earlier recovery may have failed halfway: then it
-    looks for nodes of older generations.
+    If no node of the current generation responds, an earlier recovery may have been interrupted, so
+    older generations are tried as well.
+
+    Raises:
+        BoardError: The cluster has a leader or could elect one, or no node with data responds.
+        LinkError: The collector is unreachable.
     """
     for generation in range(cluster.generation, 0, -1):
         found = _examine(replace(cluster, generation=generation))
@@ -70,31 +79,31 @@ def _examine(cluster):
     voters = [member for member, _, role, _ in members if role == VOTER]
     heard = [node for node in voters if node in logs]
     if len(heard) > len(voters) // 2:
-        text = "%d of %d voters answer, enough for a leader: wait, or move them nearer together"
+        text = "%d of %d voters answer, enough for a leader: wait, or move them closer together"
         raise BoardError(text % (len(heard), len(voters)))
     if not logs[newest][1]:
-        raise BoardError("the nodes that are left have no data: make a new cluster")
-    goes_on = next((m[0], m[1], m[3]) for m in members if m[0] == newest)
-    return Survivors(logs, goes_on, voters)
+        raise BoardError("the remaining nodes have no data: create a new cluster")
+    seed = next((m[0], m[1], m[3]) for m in members if m[0] == newest)
+    return Survivors(logs, seed, voters)
 
 
 def warnings(found):
-    """Sentences that a person must read before."""
-    node = found.goes_on[0]
+    """Yield the warnings that the user must read before confirming a recovery."""
+    node = found.seed[0]
     term, index = found.logs[node]
     others = ", ".join(str(n) for n in found.missing)
-    yield "of the nodes that are left, node %d has the newest data: entry %d of term %d" % (
+    yield "of the remaining nodes, node %d has the newest data: entry %d of term %d" % (
         node,
         index,
         term,
     )
-    yield "changes that only nodes %s have are lost for ever" % others
+    yield "changes that only nodes %s have are lost permanently" % others
     yield "if nodes %s come back, they delete their data, and join as new nodes" % others
     yield "until two other nodes have joined and can vote, everything depends on node %d" % node
 
 
 def next_generation(cluster):
-    """The number of the next generation. Its hash in frames differs from that of all before."""
+    """Return the next generation whose cluster hash differs from that of all earlier ones."""
     used = {cluster_hash(network_name(cluster.name, n)) for n in range(1, cluster.generation + 1)}
     number = cluster.generation + 1
     while cluster_hash(network_name(cluster.name, number)) in used:
@@ -103,13 +112,24 @@ def next_generation(cluster):
 
 
 def recover(cluster, path, found, board):
-    """Let `board` go on alone, and update the cluster file `path`. Returns the new ClusterConfig
-    when it has a leader.
+    """Restart `board` as the only member of a new generation, and wait until it is leader.
 
-    `board`: has read(path), write(path, data) and restart(). Raises BoardError, LinkError, and the
-    errors of these methods. It can be stopped and called again: each attempt has its own
-    generation."""
-    member, incarnation, chip = found.goes_on
+    An interrupted recovery can be run again: each attempt uses a new generation.
+
+    Args:
+        cluster: The current ClusterConfig.
+        path: The cluster file, which is updated.
+        found: The result of `examine`.
+        board: An object with read(path), write(path, data) and restart(), whose errors propagate.
+
+    Returns:
+        The new ClusterConfig.
+
+    Raises:
+        BoardError: `board` is not the node with the most up-to-date log.
+        LinkError: No leader appeared within LEADER_S.
+    """
+    member, incarnation, chip = found.seed
     config = json.loads(board.read(CONFIG))
     if config.get("id") != member or config.get("cluster") != cluster.name:
         text = "this is node %s of cluster %s: connect node %d, which has the newest data"

@@ -1,4 +1,4 @@
-"""What `raftnow flash` shows: a line per step, and a bar while bytes go."""
+"""Console output of `raftnow flash`: one line per step, and a progress bar while writing."""
 
 import sys
 import threading
@@ -12,9 +12,13 @@ from raftnow.tools.boards import BoardError
 
 
 class ConsoleReporter:
-    """On standard error; used as a context. `yes`: a person has agreed to everything before.
+    """A context manager that reports progress on standard error.
 
-    Boards are worked on at the same time, each by a thread: while a person is asked, all wait."""
+    It is thread-safe, as each board has its own thread. A prompt blocks the other threads' output.
+
+    Args:
+        yes: Answer every confirmation with yes.
+    """
 
     def __init__(self, yes=False):
         self._yes = yes
@@ -37,7 +41,7 @@ class ConsoleReporter:
             self._bars.console.print(printable("%s: %s" % (port, text)), markup=False)
 
     def progress(self, port, done, of):
-        """So many steps are done; the last one ends the bar."""
+        """Show that `done` out of `of` steps are complete. The last step hides the bar."""
         with self._lock:
             self._bars.start()
             if port not in self._tasks:
@@ -45,11 +49,11 @@ class ConsoleReporter:
             self._bars.update(self._tasks[port], completed=done, total=of, visible=done < of)
 
     def confirm(self, question):
-        """BoardError unless a person agrees."""
+        """Ask `question`, and raise BoardError unless the user confirms."""
         if self._yes:
             return
         if not sys.stdin.isatty():
-            raise BoardError(question + " Nobody is here to be asked: say --yes if you mean it")
+            raise BoardError(question + " There is no terminal to ask on: pass --yes to confirm")
         with self._lock:
             self._bars.stop()
             if not typer.confirm(printable(question), err=True):

@@ -1,11 +1,11 @@
-"""Gives a running cluster a new secret, by USB, one board after another. The cluster keeps working.
+"""Rotation of the cluster secret by USB, one board at a time, without downtime.
 
-1. Each board gets the new secret beside the old one. All boards still use the old one.
-2. The collector comes last, and uses the new secret. Boards that hear it delete the old secret,
-   and so do the boards that hear them (firmware.membership.secret_rotation).
-3. The old secret is deleted from the cluster file. Programs that run read the new one from there.
+1. Each node stores the new secret next to the old one, and keeps using the old one.
+2. The collector is updated last, and uses the new secret. A node that receives a frame under the
+   new secret switches to it and deletes the old one (firmware.membership.secret_rotation).
+3. The old secret is deleted from the cluster file. Running clients reload the new one from there.
 
-The file says which board has which secret, so this can be stopped and called again.
+The file records which board has which secret, so an interrupted rotation can be run again.
 """
 
 from raftnow.firmware.config import ROLES
@@ -18,26 +18,31 @@ from raftnow.tools.boards.update import BACK_S, rolling
 NODE, COLLECTOR = ROLES
 _REACHED_AGAIN = {
     "access point": "Join the collector's network again: it has a new password",
-    "station": "The collector is not heard yet",
+    "station": "The collector is not reachable yet",
     "serial": "Start 'raftnow bridge' again",
 }
 
 
 def run_rotation(path, boards, on_progress, lost=()):
-    """Give a new secret to `boards` (see tools.boards.update.rolling). When all boards in the
-    cluster file `path` have it, they stop using the old one. `on_progress(text)` is called at each
-    step.
+    """Install a new secret on `boards`, and retire the old one once every board has it.
 
-    `lost`: ids of boards that are gone for good; they are removed from the file. Raises BoardError,
-    which says what is missing, and LinkError.
+    Args:
+        path: The cluster file.
+        boards: The connected boards, as for tools.boards.update.rolling.
+        on_progress: Called with a message at each step.
+        lost: The ids of permanently lost nodes, which are removed from the cluster file.
+
+    Raises:
+        BoardError: The rotation is incomplete. The message says which boards are missing.
+        LinkError: The cluster is unreachable.
     """
     cluster = ClusterConfig.load(path)
-    _give_up(cluster, lost)
+    _remove_lost(cluster, lost)
     cluster.begin_secret_rotation()
     cluster.save(path)
     missing = {board.id for board in cluster.without_newest_secret(NODE)}
     if missing:
-        # `node` is None if we do not know yet which board is at this port.
+        # `board.node` is None until the board at that port has been identified.
         with Link.to(cluster) as link:
             rolling(
                 link, [board for board in boards if board.node in (None, *missing)], on_progress
@@ -46,9 +51,9 @@ def run_rotation(path, boards, on_progress, lost=()):
         left = ", ".join(str(board.id) for board in cluster.without_newest_secret(NODE))
         if left:
             text = (
-                "these boards do not have the new secret yet: %s. Until then, all boards"
-                " use the old"
-                " one. Plug them in, and run this again. If one is gone for good, add --lost NUMBER"
+                "these boards do not have the new secret yet: %s. Until they do, all boards use"
+                " the old one. Plug them in, and run this again. If one is permanently lost, add"
+                " --lost NUMBER"
             )
             raise BoardError(text % left)
     if cluster.without_newest_secret(COLLECTOR):
@@ -59,9 +64,8 @@ def run_rotation(path, boards, on_progress, lost=()):
     late = cluster.without_newest_secret(COLLECTOR)
     if len(late) == len([board for board in cluster.boards if board.role == COLLECTOR]):
         raise BoardError(
-            "all boards have the new secret, but still use the old one: plug in the"
-            " collector, and run"
-            " this again"
+            "all boards have the new secret, but still use the old one: plug in the collector,"
+            " and run this again"
         )
     if late:
         on_progress(
@@ -72,9 +76,12 @@ def run_rotation(path, boards, on_progress, lost=()):
     _wait_for_all(cluster, on_progress)
 
 
-def _give_up(cluster, lost):
-    """Remove the boards `lost` from the file. If one of them has the new secret already, a thief
-    could read it: then another new secret is made."""
+def _remove_lost(cluster, lost):
+    """Remove the `lost` nodes from `cluster`.
+
+    If one of them already has the new secret, that secret is compromised, and is discarded so that
+    another is generated.
+    """
     gone = [board for board in cluster.boards if board.id and board.id in lost]
     if not gone:
         return
@@ -105,7 +112,7 @@ def _wait_for_all(cluster, on_progress):
         on_progress(text % _REACHED_AGAIN[cluster.link])
         return
     if silent:
-        text = "nodes %s do not answer yet: they change to the new secret when they hear the others"
+        text = "nodes %s do not answer yet: they switch to the new secret once they are reachable"
         on_progress(text % ", ".join(map(str, sorted(silent))))
     else:
         on_progress("all boards use the new secret now, and reject the old one")

@@ -1,9 +1,9 @@
-"""One board that runs MicroPython, at its serial port: files, code, restarts, what it prints.
+"""Access to a MicroPython board over its serial port: files, code, restarts and console output.
 
     with SerialBoard("/dev/ttyUSB0") as board:
         print(board.read("/crash.log").decode())
 
-mpremote does the talking. A virtual board has such a port too:
+mpremote implements the protocol. A virtual board has such a port too:
 
     with VirtualBoards("build/virtual/mine") as boards:
         boards.add("node1", config, files=start_files(), modules=modules())
@@ -26,40 +26,45 @@ from mpremote.transport import TransportError, TransportExecError
 from raftnow.tools.boards import BoardError
 
 _BAUD = 115200
-_READ_S = 1  # the port gives up a read after so long, and is asked again
+_READ_S = 1  # timeout of one read, which is then retried
 _WRITE_S = 60
-_CHUNK = 1024  # bytes of a file in one command: the board holds it twice
-# How to get to the prompt: with a soft reset, which frees memory; at last without one, since that
-# runs boot.py again, which may take its time.
+_CHUNK = 1024  # file bytes per command; the board holds two copies in memory
+# Whether each attempt to reach the REPL uses a soft reset, which frees memory. The last does not,
+# because a soft reset reruns boot.py, which may be slow.
 _ATTEMPTS = (True, True, False)
 _PROMPT_S = 2
-_STOPPED_S = 0.5  # until a program that was interrupted has said so
+_STOPPED_S = 0.5  # time for interrupted code to print its traceback
 _ENDED = "The firmware is not running"  # firmware.health.supervisor
 
 
 class NotRunning(BoardError):
-    """The port is there, and nobody answers, or not as our firmware does. `said`: what came."""
+    """The port exists, but the board does not respond, or not like the raftnow firmware.
 
-    def __init__(self, text, said=""):
+    Attributes:
+        output: What the board printed.
+    """
+
+    def __init__(self, text, output=""):
         super().__init__(text)
-        self.said = said
+        self.output = output
 
 
-def _give_up(said=b"", **_):
-    """mpremote prints what it heard when it gives up. A chip with nothing to start says so, and
-    needs no further attempt."""
-    if isinstance(said, bytes) and b"invalid header: 0x" in said:
-        raise NotRunning("there is no program on the board", said.decode(errors="replace"))
+def _on_mpremote_failure(output=b"", **_):
+    """Intercept what mpremote prints on failure, to skip retries if there is no bootable image."""
+    if isinstance(output, bytes) and b"invalid header: 0x" in output:
+        raise NotRunning("there is no firmware on the board", output.decode(errors="replace"))
 
 
-transport_serial.__dict__["print"] = _give_up  # hides the built-in function in that module
+transport_serial.__dict__["print"] = (
+    _on_mpremote_failure  # hides the built-in function in that module
+)
 
 
 class SerialBoard:
-    """The board at `port`, from now on only ours.
+    """An exclusive connection to the board at `port`.
 
-    To look at files or run code, the firmware is stopped; leaving the `with` block starts it again.
-    Every method raises BoardError.
+    Accessing files or running code stops the firmware, and leaving the `with` block restarts it.
+    Every method may raise BoardError.
     """
 
     def __init__(self, port):
@@ -82,12 +87,12 @@ class SerialBoard:
             self.close()
 
     def close(self):
-        """Let go of the port; a firmware that was stopped stays so."""
+        """Close the port. Stopped firmware stays stopped."""
         with contextlib.suppress(OSError):
             self._transport.close()
 
     def stop(self):
-        """Stop what runs on the board; all others do this when it is needed."""
+        """Interrupt the board, and enter the raw REPL. Other methods call this as needed."""
         if self._is_stopped:
             return
         for soft_reset in _ATTEMPTS:
@@ -96,16 +101,16 @@ class SerialBoard:
                     self._transport.serial.write(b"\x03")
                     time.sleep(_STOPPED_S)
                 self._transport.enter_raw_repl(soft_reset, _PROMPT_S)
-                self._catch_up()
+                self._resync()
                 self._is_stopped = True
                 return
         raise NotRunning(
             "the board at %s does not answer: press its RESET button, then run this again."
-            " 'raftnow flash' brings MicroPython to a board that has none" % self.port
+            " 'raftnow flash' installs MicroPython on a board that has none" % self.port
         )
 
-    def _catch_up(self):
-        """Read over what a slow board has yet to say to earlier attempts."""
+    def _resync(self):
+        """Discard a slow board's late responses to earlier attempts."""
         mark = os.urandom(4).hex()
         self._transport.serial.write(b"print('%s')\x04" % mark.encode())
         end = b"%s\r\n\x04\x04" % mark.encode()
@@ -113,14 +118,17 @@ class SerialBoard:
             raise TransportError("no answer")
 
     def run(self, code):
-        """Run Python there; returns what it printed. A BoardError has the last line of what it
-        raised, never the code."""
+        """Run `code` on the board, and return its output.
+
+        Raises:
+            BoardError: The code raised. The message has the traceback's last line, never the code.
+        """
         self.stop()
         with self._translate_errors():
             return self._transport.exec(code).decode().replace("\r\n", "\n")
 
     def files(self, folder=""):
-        """{absolute path: SHA-256 in hexadecimal digits} of all files."""
+        """Return {absolute path: SHA-256 in hex} of all files under `folder`."""
         self.stop()
         found = {}
         with self._translate_errors():
@@ -130,7 +138,7 @@ class SerialBoard:
         return found
 
     def read(self, path):
-        """Bytes of a file."""
+        """Return the contents of a file, verified by its hash."""
         self.stop()
         with self._translate_errors():
             data = bytes(self._transport.fs_readfile(path, _CHUNK))
@@ -138,7 +146,7 @@ class SerialBoard:
         return data
 
     def write(self, path, data):
-        """Put `data` into a file: at any moment the old or the new one is there, whole."""
+        """Replace the contents of a file atomically."""
         self.stop()
         fresh = path + ".new"
         try:
@@ -157,7 +165,7 @@ class SerialBoard:
         self.run("import os; os.remove(%r)" % path)
 
     def restart(self):
-        """Reset the chip: the firmware starts anew."""
+        """Reset the chip, which restarts the firmware."""
         self.stop()
         with self._translate_errors():
             self._transport.exec_raw_no_follow("import machine; machine.reset()")
@@ -165,24 +173,28 @@ class SerialBoard:
         self._unread = b""
 
     def wait_for(self, text, timeout_s=20):
-        """The first line with `text` in it that the board prints from now on. NotRunning if none
-        comes; BoardError if our firmware says why it stops."""
-        said = [""]
+        """Return the next console line that contains `text`.
+
+        Raises:
+            NotRunning: No such line appeared within `timeout_s`.
+            BoardError: The firmware reported that it has stopped.
+        """
+        output = [""]
         for line in self.lines(timeout_s):
             if text in line:
                 return line.strip()
             if _ENDED in line:
                 raise BoardError("the board at %s: %s" % (self.port, line.strip()))
-            said.append(line)
-        last = next((line for line in reversed(said) if line.strip()), "")
+            output.append(line)
+        last = next((line for line in reversed(output) if line.strip()), "")
         raise NotRunning(
-            "the board at %s did not say %r within %g s; its last line is %r"
+            "the board at %s did not print %r within %g s; its last line is %r"
             % (self.port, text, timeout_s, last),
-            "\n".join(said),
+            "\n".join(output),
         )
 
     def lines(self, timeout_s):
-        """What the board prints from now on, for so long. Nothing is stopped for it."""
+        """Yield console lines for `timeout_s`, without interrupting the board."""
         end = time.monotonic() + timeout_s
         while time.monotonic() < end:
             line, newline, rest = self._unread.partition(b"\n")
@@ -199,7 +211,7 @@ class SerialBoard:
                 self._reopen(end)
 
     def _reopen(self, end):
-        """A chip with USB of its own takes its port away while it restarts."""
+        """Reopen the port, which disappears while a chip with native USB restarts."""
         self.close()
         while True:
             try:
@@ -215,30 +227,30 @@ class SerialBoard:
 
     def _compare(self, path, data):
         if self._digest(path) != hashlib.sha256(data).hexdigest():
-            text = "a file was damaged on its way to or from the board at %s: try another cable"
+            text = "a file was damaged in transfer to or from the board at %s: try another cable"
             raise BoardError(text % self.port)
 
     @contextlib.contextmanager
     def _translate_errors(self):
-        """Turn what goes wrong into a BoardError."""
+        """Convert mpremote and OS errors to BoardError."""
         try:
             yield
         except TransportExecError as error:
             last = (error.error_output.strip().splitlines() or ["no reason"])[-1]
             raise BoardError("the board at %s: %s" % (self.port, last)) from None
-        except (TransportError, struct.error, ValueError):  # mpremote read half an answer, or none
+        except (TransportError, struct.error, ValueError):  # a truncated or missing response
             raise BoardError("the board at %s stopped answering: try again" % self.port) from None
         except OSError as error:
             path = error.strerror or ""
             if error.errno is None or not path.startswith("/"):
                 raise BoardError(gone(self.port)) from None
-            # Of the board, as mpremote tells it.
+            # mpremote relays the board's file errors as OSError, with the path in `strerror`.
             why = os.strerror(error.errno)
             raise BoardError("the board at %s: %s: %s" % (self.port, path, why)) from None
 
 
 def _port_of(transport: transport_serial.SerialTransport) -> serial.SerialBase:
-    """The serial port itself. mpremote wraps it only while a folder is mounted."""
+    """Return the underlying serial port. mpremote wraps it only while a folder is mounted."""
     assert isinstance(transport.serial, serial.SerialBase)
     return transport.serial
 
@@ -249,7 +261,7 @@ def _open(port):
         _port_of(transport).write_timeout = _WRITE_S
         return transport
     except TransportError:
-        pass  # which does not say why
+        pass  # mpremote gives no reason, so open the port directly to get one
     try:
         serial.serial_for_url(port, exclusive=True).close()
     except (OSError, ValueError) as error:
@@ -258,13 +270,13 @@ def _open(port):
 
 
 def gone(port):
-    """A sentence for a board that was there until now."""
-    return "the board at %s is gone: plug it in again, and run this once more" % port
+    """Return the error message for a board that has been disconnected."""
+    return "the board at %s is gone: plug it in again, and run this again" % port
 
 
 def why_not(port, error):
-    """A sentence for what the system answered when a port was opened."""
-    number, text = getattr(error, "errno", None), str(error)  # on Windows, the text has it all
+    """Return the error message for the OS `error` from opening `port`."""
+    number, text = getattr(error, "errno", None), str(error)  # Windows provides only the text
     if number in (errno.EACCES, errno.EPERM):
         return (
             "no permission to open %s: add yourself to the group that owns it"

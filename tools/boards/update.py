@@ -1,8 +1,7 @@
-"""Gives all boards of a running cluster new firmware, one at a time. The cluster keeps working.
+"""Rolling firmware update of a running cluster, one board at a time, without downtime.
 
-The leader is updated last, after it has transferred leadership to an updated board. So the leader
-changes only once. If we do not know which board is at which port, the first updated board becomes
-the leader.
+The leader is updated last, after a leadership transfer to an updated node, so leadership changes
+only once. If it is unknown which node is at which port, the first updated node becomes the leader.
 """
 
 from raftnow.host_ui.client.link import Link
@@ -12,12 +11,11 @@ from raftnow.tools.boards import BoardError
 LEADER_S = 20
 READ_S = 10
 BACK_S = 60  # a board must restart and catch up within this time
-REACHABLE_MS = 3000  # a board that works is heard more often than this
+REACHABLE_MS = 3000  # a healthy node sends more often than this
 
 
 class AtPort:
-    """A board of `cluster` at a Port, for `rolling`. `run`, a tools.boards.flash.Flasher, installs
-    its firmware."""
+    """A target for `rolling`: the board at a Port, updated by `run`, a flash.Flasher."""
 
     def __init__(self, port, cluster, run):
         self.node = {board.chip: board.id for board in cluster.boards}.get(port.chip)
@@ -30,12 +28,18 @@ class AtPort:
 
 
 def rolling(link: Link, boards, on_progress):
-    """Update `boards` of the running cluster behind `link`. `on_progress(text)` is called at each
-    step.
+    """Update the boards of a running cluster, one at a time.
 
-    Each board has `node`: its id, 0 for a collector, None if it is not known yet. Its `install()`
-    installs the firmware, restarts the board, and returns its id. Raises BoardError if a board does
-    not come back. The boards after it are unchanged, and this can be called again.
+    Args:
+        link: The Link to the cluster.
+        boards: The targets. Each has `node`, which is its node id, 0 for a collector, or None if
+            not known yet. Its `install()` installs the firmware, restarts the board and returns
+            that id.
+        on_progress: Called with a message at each step.
+
+    Raises:
+        BoardError: A voter is unreachable, or a board did not come back. The remaining boards are
+            unchanged, and the update can be run again.
     """
     voters = [node for node, role in link.members().items() if role == VOTER]
     waiting = list(boards)
@@ -48,7 +52,7 @@ def rolling(link: Link, boards, on_progress):
         if board.node == leader:
             able += [node for node in voters if node != leader]
         if board.node in (leader, None) and leader not in done and able:
-            on_progress("node %d takes over from node %d" % (able[0], leader))
+            on_progress("transferring leadership to node %d from node %d" % (able[0], leader))
             link.transfer(able[0], LEADER_S)
         boots = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
@@ -60,12 +64,12 @@ def rolling(link: Link, boards, on_progress):
             continue
         on_progress("node %d restarts" % node)
         _wait_for(link, node, boots.get(node), committed)
-        on_progress("node %d is back, and has all that was committed" % node)
+        on_progress("node %d is back, and has caught up" % node)
         done.append(node)
 
 
 def _check(link, voters):
-    """Each board will be off for a moment, so all others must be there."""
+    """Raise BoardError unless all voters are reachable, since each restart takes one down."""
 
     def silent():
         now_ms = link.now_ms()
@@ -80,8 +84,7 @@ def _check(link, voters):
 
 
 def _wait_for(link, node, before, committed):
-    """Wait until node `node` has restarted, and has all entries up to index `committed`. `before`:
-    its number of starts before."""
+    """Wait until `node` has a boot count above `before`, and has applied index `committed`."""
 
     def is_back():
         seen = link.client.nodes.get(node)
@@ -91,6 +94,6 @@ def _wait_for(link, node, before, committed):
 
     if not link.run(is_back, BACK_S):
         raise BoardError(
-            "node %d did not come back within %d s, and the boards after it were left alone:"
-            " 'raftnow logs' says more; then start this again" % (node, BACK_S)
+            "node %d did not come back within %d s, so the remaining boards were not updated:"
+            " see 'raftnow logs', then run this again" % (node, BACK_S)
         )

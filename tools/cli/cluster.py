@@ -110,10 +110,10 @@ def recover(
         progress(text)
     chosen = ports.choose(port, False, cluster)[0]
     question = "Are the others gone for good, and should node %d go on without them?"
-    ConsoleReporter(yes).confirm(question % found.goes_on[0])
+    ConsoleReporter(yes).confirm(question % found.seed[0])
     with serial.SerialBoard(chosen.name) as board:
         fresh = recovery.recover(loaded, cluster, found, board)
-    progress("node %d leads generation %d of the cluster" % (found.goes_on[0], fresh.generation))
+    progress("node %d leads generation %d of the cluster" % (found.seed[0], fresh.generation))
 
 
 @members.command()

@@ -1,7 +1,7 @@
-"""The fake chip that all fake modules use: the board's settings, flash, supervisor and radio.
+"""Hardware state shared by the fake modules: settings, flash, supervisor pipe and radio link.
 
-Only the fakes use it: startup.py fills it in, and removes it from sys.modules before the firmware
-starts, so that board code cannot reach this computer.
+startup.py initializes this module, and removes it from sys.modules before the firmware starts, so
+that board code cannot use it to reach the host.
 """
 
 import _thread
@@ -16,11 +16,11 @@ import micropython
 import utime
 
 _LEFT_AT_LAST = 100
-# One byte on a chip's heap needs about three here: pointers are twice as long, and some names are
-# in flash on a chip. A node with 60 entries in its log needs 55,248 bytes in the official
-# MicroPython for the ESP32-C3, and 159,040 here.
+# One byte of a chip's heap takes about three here: pointers are twice as wide, and a chip keeps
+# some names in flash. A node with 60 log entries needs 55,248 bytes in the official MicroPython for
+# the ESP32-C3, and 159,040 here.
 _HEAP_RATIO = 3
-HEAP = 152 * 1024 * _HEAP_RATIO  # as much as MicroPython has on a chip
+HEAP = 152 * 1024 * _HEAP_RATIO  # equivalent to MicroPython's heap on a chip
 
 settings = {}
 flash = None
@@ -31,13 +31,16 @@ router = None  # a file with the router's channel, if it has moved
 link = None
 heap_of_fakes = 0  # bytes in use before the firmware starts
 ballast = None  # fills the part of the heap that a chip does not have
-in_frames = 0  # bytes of ESP-IDF's memory in frames that are being sent
+in_frames = 0  # bytes of ESP-IDF memory held by frames in the transmit queue
 words = {}  # address -> an object with read() and write(word), for machine.mem32
 
 
 def tell(message):
-    """Send a line of JSON to the supervisor. After an error, the supervisor has ended, and this
-    board will end soon, too."""
+    """Send a line of JSON to the supervisor.
+
+    Errors are ignored: they mean that the supervisor has exited, and this board is about to be
+    killed.
+    """
     try:
         supervisor.write(json.dumps(message) + "\n")
     except OSError:
@@ -45,7 +48,7 @@ def tell(message):
 
 
 def end(reason, **details):
-    """Reset the chip: the program stops here, and runs no except or finally block."""
+    """Reset the chip. This never returns, and no except or finally block runs."""
     if reason == "soft":  # Wi-Fi stays on
         import network
 
@@ -56,22 +59,24 @@ def end(reason, **details):
 
 
 def feel(pin, kind, usual):
-    """The input at a pin: 1 if its button is pressed, else `usual`."""
+    """Return the input at `pin`: 1 if its button is held down, otherwise `usual`."""
     return 1 if kind == "button" and pin in settings.get("held", ()) else usual
 
 
 def watch(pin, changed):
-    """Call `changed()` when a button is pressed. That never happens while a virtual board runs."""
+    """Register `changed` for button presses. Buttons never change while a virtual board runs."""
 
 
 def count(timer, run):
-    """Call the callback of a machine.Timer when its time is over, unless it was started again
-    since: then it has another number `run`. On a chip an interrupt does that, here a thread."""
+    """Start a thread that stands in for the interrupt of a machine.Timer.
+
+    `run` identifies this activation: the callback is skipped if the timer has since been restarted.
+    """
     _thread.start_new_thread(_count, (timer, run))
 
 
 def _count(timer, run):
-    """This thread makes no objects, so a garbage collection need not wait for it."""
+    """Run the timer. This does not allocate, so garbage collection need not wait for the thread."""
     while True:
         utime.sleep_ms(timer._period)
         if run != timer._run:
@@ -79,13 +84,13 @@ def _count(timer, run):
         try:
             micropython.schedule(timer._callback, timer)
         except RuntimeError:
-            pass  # too many calls wait; a chip drops the call, too
+            pass  # the scheduler queue is full; a chip drops the call too
         if not timer._mode:  # ONE_SHOT
             return
 
 
 def memory_left():
-    """Bytes that are left for ESP-IDF, and so for Wi-Fi, beside MicroPython's heap."""
+    """Return the bytes that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi."""
     for most, left in heap.LEAPS:
         if _heap_in_use() > most:
             gc.collect()
@@ -95,12 +100,12 @@ def memory_left():
 
 
 def _heap_in_use():
-    """Bytes in use, as on a chip."""
+    """Return the heap usage in bytes, scaled to that of a chip."""
     return (gc.mem_alloc() - heap_of_fakes) // _HEAP_RATIO
 
 
 def panic():
-    """Crash, as a chip does if a program uses Wi-Fi before it has made a WLAN object (measured)."""
+    """Crash, as a chip does if Wi-Fi is used before a WLAN object exists (measured)."""
     print("Guru Meditation Error: Core  1 panic'ed (LoadProhibited). Exception was unhandled.")
     end("panic")
 
@@ -115,17 +120,17 @@ class AirLink:
         self._socket.setblocking(False)
         self._poll = select.poll()
         self._poll.register(self._socket, select.POLLIN)
-        # Firmware that does not support long frames gets the beginning of one, and its length.
+        # Without support for long frames, only the start of a frame and its length are needed.
         longest = airlink.MAX_PAYLOAD if settings.get("espnow_v2") else 256
         self._longest = airlink.FRAME_HEADER + longest
         self.send = self._socket.send
         self.fileno = self._socket.fileno
 
     def wait(self, ms):
-        """Wait until there is a datagram, at most for this time."""
+        """Wait up to `ms` for a datagram."""
         self._poll.poll(ms)
 
     def receive(self):
-        """The next datagram, or None. If there is none, it allocates no memory."""
+        """Return the next datagram, or None. Returning None does not allocate."""
         for _ in self._poll.ipoll(0):
             return self._socket.recv(self._longest)

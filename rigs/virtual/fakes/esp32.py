@@ -1,6 +1,6 @@
-"""`esp32`: partitions of the flash image, and integers in NVS.
+"""Fake `esp32` module: partitions of the flash image, and integers in NVS.
 
-As in ESP-IDF, a number is in flash as soon as it is set, even before commit().
+As in ESP-IDF, a value is durable as soon as it is set, even before commit().
 """
 
 import errno
@@ -26,7 +26,7 @@ def _error(number):
 
 
 def idf_heap_info(capabilities):
-    """The region of memory that Wi-Fi uses: (total, free, largest free block, lowest free)."""
+    """Return [(total, free, largest free block, minimum free)] for the heap that Wi-Fi uses."""
     left = max(0, _chip.memory_left() - _chip.in_frames)
     return [(113840, left, left, left)]
 
@@ -70,7 +70,7 @@ class Partition:
         return self._entry + (False,)
 
     def _at(self, block, offset, size):
-        """The flash address of a range in this partition."""
+        """Check a range against the partition's bounds, and return its flash address."""
         at = block * nor.SECTOR + offset
         if at < 0:
             raise _error(-258)
@@ -108,7 +108,7 @@ class Partition:
 
 
 class _Storage:
-    """All numbers, {"namespace/key": number}, as JSON at the beginning of the partition `nvs`."""
+    """All NVS values, stored as the JSON {"namespace/key": integer} in the `nvs` partition."""
 
     def __init__(self):
         data = bytearray(_NVS_BYTES)
@@ -117,7 +117,7 @@ class _Storage:
         self.numbers = {} if data[0] == 0xFF else json.loads(data)
 
     def set(self, name, value):
-        # A changed number is written beside the old one, so that a full NVS cannot change any.
+        # NVS writes a new value before it erases the old one, so updates fail when it is full.
         if len(json.dumps(self.numbers) + json.dumps({name: value})) > _NVS_BYTES:
             raise _error(-4357)
         self.numbers[name] = value
@@ -143,7 +143,7 @@ class NVS:
         return "<NVS namespace>"
 
     def _name(self, key):
-        # When a number is read or erased, longer keys are cut without an error (measured).
+        # Reading and erasing silently truncate long keys (measured).
         return self._namespace + "/" + key[:15]
 
     def set_i32(self, key, value):
@@ -168,4 +168,4 @@ class NVS:
         self._storage.erase(self._name(key))
 
     def commit(self):
-        """Do nothing: each number is written when it is set."""
+        """Do nothing: each value is written when it is set."""

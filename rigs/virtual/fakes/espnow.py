@@ -1,26 +1,27 @@
-"""`espnow` of MicroPython v1.27.0: frames of 250 bytes, and a receive header of 13 bytes with the
-MAC. With `espnow_v2` in the board's settings, it is the version after v1.28 (modespnow.c): frames
-of 1470 bytes, a header of 14, and a receive buffer that is emptied when a message is too long for
-the reader.
+"""Fake `espnow` module of MicroPython v1.27.0.
 
-It has only what the firmware uses: no interrupts, no encryption, no lists of peers. Error numbers,
-error names and the receive buffer are as in the measured transcripts, also after frames of more
-than 250 bytes, which damage the buffer. Five boards with the official image showed this, too:
+Frames have up to 250 bytes, and the receive header has 13 bytes including the MAC. With `espnow_v2`
+in the board's settings, it models the version after v1.28 (modespnow.c): frames of 1470 bytes, a
+14-byte header, and a receive buffer that is flushed when a message is too long for the reader.
 
-- A chip with two cores writes a frame into the receive buffer in pieces. If a program reads between
-  them, it gets a ValueError, and the buffer stays damaged. Here, that may happen to one frame in
-  `torn_every` (700; 0: never, as with one core).
-- With `has_eui64`, as on the ESP32-C5 and C6, the rate cannot be set. We assume the same for long
-  range, unless Wi-Fi has that protocol.
-- A frame that is being sent needs memory of ESP-IDF. send() waits up to 2 s until there is enough.
+It implements only what the firmware uses: no interrupts, encryption or peer listing. Error numbers,
+error names and the receive buffer match the measured transcripts, including the buffer corruption
+after frames of more than 250 bytes. Five boards with the official image also showed the following:
 
-These things are different on purpose:
+- A dual-core chip writes a frame into the receive buffer in several steps. A read between them
+  raises ValueError, and leaves the buffer corrupt. Here, that can happen to one frame in
+  `torn_every` (default 700; 0 means never, as on a single core).
+- With `has_eui64`, as on the ESP32-C5 and C6, the rate cannot be set. We assume the same for the
+  long range rates, unless that Wi-Fi protocol is enabled.
+- A queued frame holds ESP-IDF memory. send() waits up to 2 s for enough to be free.
 
-- If there is enough memory, 32 frames may wait before send() waits, too: the default of ESP-IDF.
-- After `leak_after` broadcasts (0: never), send() fails for ever, as reported in esp-idf #18682.
-  Here a soft reset repairs that, on a chip it does not.
-- errno.ETIMEDOUT has the number of this computer, not 116 as on a chip: the compiler puts it into
-  the board code, and both must be equal.
+Deliberate differences:
+
+- Given enough memory, 32 frames can be queued before send() blocks, which is ESP-IDF's default.
+- After `leak_after` broadcasts (0 means never), send() fails permanently, as reported in esp-idf
+  #18682. A soft reset clears that here, but not on a chip.
+- errno.ETIMEDOUT has the host's value, not the chip's 116: the compiler inlines the host's value
+  into board code, and the two must match.
 """
 
 import errno
@@ -58,9 +59,9 @@ _MAX_V2 = const(1470)
 _RESPONSE_TIMEOUT_MS = const(100)
 _QUEUE_TIMEOUT_MS = const(2000)
 _QUEUE_MAX = const(32)
-_SENDING = const(186)  # bytes of memory that a frame needs beside its own length
-_FOR_EVER_MS = const(300_000)  # long enough
-_LOOK_MS = const(100)  # the heap is measured at most this often, as that takes time
+_SENDING = const(186)  # bytes of memory overhead per queued frame
+_FOR_EVER_MS = const(300_000)  # effectively unlimited
+_LOOK_MS = const(100)  # measuring the heap is slow, so the result is cached for this long
 _LEAK_AFTER = _chip.settings.get("leak_after", 0)
 _TORN_EVERY = _chip.settings.get("torn_every", 700)
 _WAKE = bytes((airlink.WAKE,))
@@ -88,8 +89,11 @@ def _address(value):
 
 
 class _PeersTable(dict):
-    """{MAC: [RSSI, ticks_ms of arrival]} of all stations that were ever heard. It is locked against
-    changes. The second word of the object shows that (py/obj.h): 8 for each entry, plus 2."""
+    """{MAC: [RSSI, ticks_ms of arrival]} of every station ever received from.
+
+    The dict is read-only. Its second word (py/obj.h) holds 8 times the length, plus 2 while it is
+    read-only.
+    """
 
     def __init__(self):
         self._is_locked = True
@@ -104,7 +108,7 @@ class _PeersTable(dict):
         self._is_locked = bool(word & 2)
 
     def note(self, mac, rssi, ms):
-        """Update an entry; returns the address object that is in the table."""
+        """Update an entry, and return the MAC object that is the table's key."""
         for known in self:
             if known == mac:
                 self[known][:] = rssi, ms
@@ -125,7 +129,7 @@ class _PeersTable(dict):
 class _ESPNow(io.IOBase):
     def __init__(self):
         self.peers_table = _PeersTable()
-        self._buffer = None  # received bytes; None while it is not active
+        self._buffer = None  # received bytes; None while inactive
         self._buffer_bytes = 0
         self._reserved = None
         self._rxbuf = 2 * (_PACKET + MAX_DATA_LEN)
@@ -133,17 +137,16 @@ class _ESPNow(io.IOBase):
         self._sent = self._answered = 0
         self._heard = self._dropped = 0
         self._arrived = 0
-        self._pieces = None  # the missing rest of a frame that is half written
-        self._sizes = deque((), _QUEUE_MAX)  # the memory for each frame that is being sent
-        self._memory = 0  # free memory at the time _looked_ms
+        self._pieces = None  # the remainder of a partially written frame
+        self._sizes = deque((), _QUEUE_MAX)  # bytes held by each queued frame
+        self._memory = 0  # free bytes, as measured at _looked_ms
         self._looked_ms = None
         self._broadcasts = 0
         self._serial = 0
-        self._answered_serial = 0  # later answers count
+        self._answered_serial = 0  # only completions after this serial are counted
         self._is_polled = False
         self._is_woken = False
-        # Buffers that a short message has shortened. They get their full length back at the next
-        # call.
+        # Buffers that were truncated to a short message. The next call restores their length.
         self._shortened = deque((), 8)
         self._items = [None, bytearray(MAX_DATA_LEN)]  # irecv() and recv() reuse it
 
@@ -155,7 +158,7 @@ class _ESPNow(io.IOBase):
             self._check_driver()
         if on is not None and bool(on) != (self._buffer is not None):
             self._reserved = bytearray(self._rxbuf) if on else None  # the memory of the real buffer
-            self._drain()  # frames from before are lost
+            self._drain()  # discard earlier frames
             if on:
                 self._buffer = bytearray()
                 self._buffer_bytes = self._rxbuf
@@ -248,7 +251,7 @@ class _ESPNow(io.IOBase):
         return length
 
     def _take(self, count):
-        """Take the next `count` bytes from the buffer. None if there are fewer; then they stay."""
+        """Consume `count` bytes from the buffer. If it has fewer, consume none and return None."""
         if len(self._buffer) < count:
             return None
         data = bytes(self._buffer[:count])
@@ -256,7 +259,7 @@ class _ESPNow(io.IOBase):
         return data
 
     def _wait(self, timeout_ms):
-        """Wait for a receive header, and receive frames meanwhile. False after `timeout_ms`."""
+        """Receive until the buffer holds a header. Return False after `timeout_ms`."""
         start = utime.ticks_ms()
         while True:
             self._drain()
@@ -271,16 +274,16 @@ class _ESPNow(io.IOBase):
         """Put all frames that have arrived into the buffer, as the Wi-Fi task does."""
         if self._pieces is not None:
             self._finish(*self._pieces)
-        while self._pieces is None:  # else the other core is still writing a frame
-            told = _chip.link.receive()
-            if not told:
+        while self._pieces is None:  # otherwise the other core is still writing a frame
+            datagram = _chip.link.receive()
+            if not datagram:
                 return
-            if told[0] == airlink.WAKE:
+            if datagram[0] == airlink.WAKE:
                 self._is_woken = False
-            elif told[0] == airlink.SENT:
-                self._answer(airlink.unpack_sent(told))
+            elif datagram[0] == airlink.SENT:
+                self._answer(airlink.unpack_sent(datagram))
             elif self._buffer is not None:
-                self._store(told)
+                self._store(datagram)
 
     def _store(self, frame):
         arrive_us, rssi, length, _ = airlink.unpack_frame(frame)
@@ -288,8 +291,8 @@ class _ESPNow(io.IOBase):
             self._dropped += 1
             return
         ms = time._host_to_ms(arrive_us) & 0xFFFFFFFF
-        missing = airlink.FRAME_HEADER + length - len(frame)  # we get only the start of a long one
-        # The length in v1 has 8 bits, so a longer frame of v2 damages the buffer.
+        missing = airlink.FRAME_HEADER + length - len(frame)  # long frames arrive truncated
+        # The v1 length field has 8 bits, so a longer v2 frame corrupts the buffer.
         length &= 0xFFFF if _V2 else 0xFF
         self._buffer.extend(struct.pack(_LAYOUT, _MAGIC, length, ms, rssi))
         pieces = memoryview(frame)[airlink.FRAME_HEADER - ADDR_LEN :], missing
@@ -308,7 +311,7 @@ class _ESPNow(io.IOBase):
     # --- polling ---
 
     def ioctl(self, request, flags):
-        """For poll(), which waits for the socket. Sending is always possible."""
+        """Implement the stream ioctls for poll(), which waits on the socket. Always writable."""
         self._is_polled = True
         if request == 10:
             self._stay_readable()
@@ -321,8 +324,7 @@ class _ESPNow(io.IOBase):
         return (select.POLLOUT | (select.POLLIN if self._buffer else 0)) & flags
 
     def _stay_readable(self):
-        """As long as there is data in the buffer, poll() must report it: send ourselves a
-        datagram."""
+        """Send ourselves a datagram, so that poll() keeps reporting buffered data."""
         if self._is_polled and not self._is_woken and self._buffer:
             self._is_woken = True
             _chip.link.send(_WAKE)
@@ -330,7 +332,7 @@ class _ESPNow(io.IOBase):
     # --- sending ---
 
     def send(self, mac, message, sync=True):
-        """Send to a peer, which here is always everybody. With `sync`, wait until it is sent."""
+        """Broadcast `message`, whichever peer `mac` names. With `sync`, wait until it is sent."""
         self._check_active()
         message, mac = memoryview(message), _address(mac)
         if sync:
@@ -364,7 +366,7 @@ class _ESPNow(io.IOBase):
             raise OSError(errno.ETIMEDOUT)
 
     def _wait_for_answers(self, most, timeout_ms):
-        """Wait until at most `most` frames are still being sent. False after `timeout_ms`."""
+        """Wait until at most `most` frames are queued. Return False after `timeout_ms`."""
         self._drain()
         start = utime.ticks_ms()
         while self._sent - self._answered > most:
@@ -376,7 +378,7 @@ class _ESPNow(io.IOBase):
         return True
 
     def _answer(self, serial):
-        """The radio has sent a frame."""
+        """Handle a transmit completion."""
         if self._sizes:
             _chip.in_frames -= self._sizes.popleft()
         if (self._answered_serial - serial) & 0xFFFF >= 0x8000:
@@ -395,5 +397,5 @@ _radio = _ESPNow()
 
 
 def ESPNow():
-    """All ESPNow objects share one driver, so here they are the same object."""
+    """Return the singleton, because all ESPNow objects share one driver."""
     return _radio

@@ -1,13 +1,14 @@
-"""`network` of the ESP32: the part of WLAN that the firmware and the collector use.
+"""Fake `network` module of the ESP32: the subset of WLAN that the firmware and the collector use.
 
-Both interfaces share one station, with the MAC of the STA interface. With `wifi` in the board's
-settings ({"ssid", "key", "channel"}), there is a router to connect to. Sockets always work, as they
-are those of this computer. The router may move to another channel, or reject
-(VirtualBoards.move_router): then the board loses the connection.
+Both interfaces share one station, with the MAC of the STA interface. `wifi` in the board's settings
+({"ssid", "key", "channel"}) provides a router to connect to. Sockets always work, because they are
+the host's. The board loses its connection when the router changes channel or rejects it
+(VirtualBoards.move_router).
 
-A board looks for its router on one channel after another, by default for ever. Meanwhile it hears
-nobody on its own channel. Here, it makes progress only when a program asks for its state or
-channel. While it looks or is connected, the channel cannot be set, as with the official image."""
+A board scans for its router one channel at a time, by default indefinitely, and meanwhile misses
+the frames on its own channel. Here, the scan advances only when the status or the channel is
+queried. As with the official image, the channel cannot be set while scanning or connected.
+"""
 
 import _chip
 import airlink
@@ -25,9 +26,9 @@ STAT_GOT_IP = 1010
 STAT_NO_AP_FOUND = 201
 STAT_WRONG_PASSWORD = 202
 
-_SCAN_MS = 120  # on each channel
-_JOIN_MS = 700  # until the board has an address
-_REFUSE_MS = 3000  # until the board gives up a handshake that the router does not continue
+_SCAN_MS = 120  # per channel
+_JOIN_MS = 700  # time to associate and get an IP address
+_REFUSE_MS = 3000  # timeout of a handshake that the router abandons
 _NOWHERE = ("0.0.0.0", "0.0.0.0", "0.0.0.0", "0.0.0.0")
 
 
@@ -37,7 +38,7 @@ class _Driver:
     def __init__(self):
         self.interfaces = {}
         self.channel = 1
-        self.rate = 0  # the rate for sending; espnow.py sets it
+        self.rate = 0  # the transmit rate, set by espnow.py
 
     def tune(self, channel):
         if channel != self.channel:
@@ -62,7 +63,7 @@ driver = _Driver()
 
 
 def _router():
-    """The router in reach, as it is now; None if there is none."""
+    """Return the current state of the router in range, or None if there is none."""
     router = _chip.settings.get("wifi")
     if router is None:
         return None
@@ -89,7 +90,7 @@ class WLAN:
             self._number = interface
             self._active = False
             self._status = STAT_IDLE
-            self._since_ms = 0  # when it began to look for its router
+            self._since_ms = 0  # when the scan started
             self._values = {
                 "pm": 1,
                 "txpower": 19.5,
@@ -99,7 +100,7 @@ class WLAN:
                 "key": "",
                 "reconnects": -1,
             }
-            self._wanted = None  # name and key of the router that it looks for
+            self._wanted = None  # (SSID, password) of the router to connect to
         return self
 
     def __init__(self, interface=STA_IF):
@@ -152,7 +153,7 @@ class WLAN:
                 raise RuntimeError("Wifi Unknown Error 0xffffffff")
             driver.tune(value)
         elif name == "txpower":
-            # The driver rounds down to its own steps: after 8 dBm, it shows 7.0.
+            # The driver rounds down to its own steps: 8 dBm reads back as 7.0.
             self._values[name] = 7.0 if value == 8 else float(value)
         else:
             self._values[name] = value
@@ -168,7 +169,7 @@ class WLAN:
         self._since_ms = utime.ticks_ms()
 
     def _look(self):
-        """Do what the driver has done by itself since the last call."""
+        """Catch up with the driver's background work since the last call."""
         router = _router()
         if self._status == STAT_GOT_IP:
             if not router or router["rejection"] or router["channel"] != driver.channel:
@@ -227,7 +228,7 @@ def restore(channel, active_interfaces):
 
 
 def survivors():
-    """What a soft reset keeps: (channel, active interfaces); None if there is no WLAN object."""
+    """Return the (channel, active interfaces) that survive a soft reset, or None without a WLAN."""
     if not driver.interfaces:
         return None
     return driver.channel, [n for n, wlan in driver.interfaces.items() if wlan._active]

@@ -1,4 +1,4 @@
-"""`os` of the ESP32: only littlefs, and nothing of this computer (no system, no getenv)."""
+"""Fake `os` module of the ESP32: littlefs only, and no host access (no system, no getenv)."""
 
 from collections import namedtuple
 
@@ -25,7 +25,7 @@ _Uname = namedtuple("", ("sysname", "nodename", "release", "version", "machine")
 
 
 def ilistdir(*path):
-    """Hides the frozen modules, which are not files on a chip."""
+    """List a folder, hiding the frozen modules, which are not files on a chip."""
     return (entry for entry in _host.ilistdir(*path) if entry[0] != ".frozen")
 
 
@@ -38,7 +38,7 @@ def urandom(n):
 
 
 def sync():
-    """Does nothing, as on a chip with littlefs: only flush() or close() of a file saves it."""
+    """Do nothing, as on a chip with littlefs: only flush() or close() makes a file durable."""
 
 
 def uname():
@@ -62,7 +62,7 @@ def dupterm(stream=None, index=0):
 
 
 def dupterm_notify(stream):
-    """Read the second console. Only Ctrl-C has an effect: the supervisor interrupts the program."""
+    """Read the second console. Only Ctrl-C has an effect: the supervisor sends an interrupt."""
     typed = bytearray(1)
     if _second is not None and _second.readinto(typed) and typed == b"\x03":
         _chip.tell({"ctrl_c": True})

@@ -1,5 +1,7 @@
-"""A long test of virtual boards with random faults. All answers to clients are checked.
-docs/reliability.md."""
+"""A soak test of virtual boards under random faults, with a linearizability check.
+
+See docs/reliability.md.
+"""
 
 from rigs.virtual.soak.soak import run
 

@@ -1,7 +1,8 @@
-"""Clients that read and change the store, and record all answers.
+"""Clients that read and write the store, and record a history of their operations.
 
-There are several links, each with several clients, so that requests overlap. Nothing here waits:
-the main loop calls `step` again and again."""
+There are several links, each with several clients, so that requests overlap. Nothing here blocks:
+the main loop polls `step`.
+"""
 
 import time
 
@@ -13,21 +14,21 @@ from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 
 KEYS = [*range(6), *"abcdef"]
-THINK_S = 0.15  # average pause between an answer and the next request
-TRIES = 5  # a change with an indeterminate result is tried at most so often
-PATIENCE = 0.8  # the probability that a client tries it again
-# New values are this far apart, so that additions do not lead from one to another.
+THINK_S = 0.15  # mean think time between a response and the next request
+TRIES = 5  # maximum attempts for a write with an indeterminate result
+RETRY_PROBABILITY = 0.8  # the probability of each retry
+# New values are this far apart, so that additions do not turn one into another.
 _APART = 1 << 10
 _DELTA_MAX = 100
 
 
 def now_us() -> int:
-    """The time in the history."""
+    """Return the current timestamp for the history."""
     return time.monotonic_ns() // 1000
 
 
 class Notes:
-    """The history of all requests, and values that all clients share."""
+    """The operation history, and the state that all clients share."""
 
     def __init__(self):
         self.history = OperationHistory()
@@ -36,53 +37,51 @@ class Notes:
         self._boots = {}  # (node, incarnation, epoch) -> its number in the history
 
     def new_value(self):
-        """A value that nobody has written yet."""
+        """Return a value that has never been written."""
         self._value += _APART
         return self._value
 
     def changed(self, client, called_us, change, command):
-        """Record the result of `command`: `client` has asked for `change`, (kind, key,
-        arguments), at `called_us`."""
+        """Record a write, `change` = (kind, key, arguments), with the result in `command`."""
         kind, key, arguments = change
         code = COMMITTED if command.state == DONE else INDETERMINATE
         if command.state == STATE_REJECTED:
             code = max(command.code, REJECTED)
         if code == COMMITTED and kind != "add":
             self.seen[key] = arguments[-1]
-        told = {"key": key, "arguments": arguments, "code": code}
-        self._note(client, kind, called_us, None if code == INDETERMINATE else now_us(), **told)
+        fields = {"key": key, "arguments": arguments, "code": code}
+        self._note(client, kind, called_us, None if code == INDETERMINATE else now_us(), **fields)
 
     def read(self, client, called_us, reading):
         """Record a read of the store by `client`."""
         if reading.values is None:
             return  # no node answered, so there is nothing to check
-        told = {}
+        fields = {}
         if reading.level == STALE:
             boot = self._boots.setdefault((reading.node, *reading.boot), len(self._boots) + 1)
-            told = {"node": reading.node, "boot": boot}
+            fields = {"node": reading.node, "boot": boot}
         else:
             self.seen.update(reading.values)
-        told |= {"level": reading.level, "value": reading.values}
-        self._note(client, "read", called_us, now_us(), **told)
+        fields |= {"level": reading.level, "value": reading.values}
+        self._note(client, "read", called_us, now_us(), **fields)
 
-    def _note(self, client, kind, called_us, returned_us, **told):
+    def _note(self, client, kind, called_us, returned_us, **fields):
         asked = {"client": client, "kind": kind, "called_us": called_us}
-        operation = Operation(**asked, returned_us=returned_us, **told)
+        operation = Operation(**asked, returned_us=returned_us, **fields)
         self.history.operations.append(operation)
 
 
 class SoakClient:
-    """The client `name` (one word) on `link`. It asks the nodes `nodes`; `random` chooses the
-    requests."""
+    """A client that sends random requests to `nodes` over `link`. `name` must be one word."""
 
     def __init__(self, name, link, nodes, random, notes):
         self.name = name
-        self.goes_on = True
+        self.is_active = True
         self._link = link
         self._nodes = nodes
         self._random = random
         self._notes = notes
-        self._asked = None  # the Command or Reading that waits for an answer
+        self._asked = None  # the pending Command or Reading
         self._called_us = 0
         self._change = None  # (kind, key, arguments)
         self._tries = 0
@@ -93,16 +92,16 @@ class SoakClient:
         return self._asked is None
 
     def step(self):
-        """Send a request if it is time, and record its answer. Call this again and again."""
+        """Send a request if one is due, or record a response. Call this repeatedly."""
         if self._asked is None:
-            if self.goes_on and time.monotonic() >= self._next_s:
+            if self.is_active and time.monotonic() >= self._next_s:
                 self._ask()
-        elif self._asked.finished and not self._insists():
+        elif self._asked.finished and not self._retry():
             self.end()
             self._next_s = time.monotonic() + self._random.expovariate(1 / THINK_S)
 
     def end(self):
-        """Record what is known now about the last request."""
+        """Record the pending request with its current result, even if it has not finished."""
         if self._asked is not None and self._change is None:
             self._notes.read(self.name, self._called_us, self._asked)
         elif self._asked is not None:
@@ -110,16 +109,16 @@ class SoakClient:
         self._asked = None
 
     def _node(self):
-        """A node that was heard recently; now and then any node."""
+        """Pick a node that was recently reachable or, occasionally, any node."""
         nodes = self._link.client.nodes
-        lately = [
+        reachable = [
             node
             for node in self._nodes
             if node in nodes and clock_ms() - nodes[node].last_seen_ms < REACHABLE_MS
         ]
-        if not lately or self._random.random() < 0.03:
-            lately = self._nodes
-        return self._random.choice(lately)
+        if not reachable or self._random.random() < 0.03:
+            reachable = self._nodes
+        return self._random.choice(reachable)
 
     def _ask(self):
         random, client = self._random, self._link.client
@@ -131,7 +130,7 @@ class SoakClient:
             self._change = None
             self._asked = client.read(self._node(), clock_ms(), level)
             return
-        # Additions make it hard to check a key, so half of the keys have none.
+        # Additions make a key's history expensive to check, so half of the keys get none.
         key = random.choice(KEYS[:6] if kind == "add" else KEYS)
         if kind == "set":
             arguments = (self._notes.new_value(),)
@@ -142,15 +141,15 @@ class SoakClient:
         self._change = kind, key, arguments
         self._asked = client.ask(kind, self._node(), key, arguments, clock_ms())
 
-    def _insists(self):
-        """Send the same change to another node, with the same number. False if it is finished."""
+    def _retry(self):
+        """Maybe retry an indeterminate write with the same sequence number. Return True if so."""
         if self._change is None or self._asked is None or self._asked.state != STATE_INDETERMINATE:
             return False
-        if self._tries == TRIES or self._random.random() > PATIENCE:
+        if self._tries == TRIES or self._random.random() > RETRY_PROBABILITY:
             return False
         self._tries += 1
         try:
             self._link.client.retry(self._asked, self._node(), clock_ms())
         except ValueError:
-            return False  # the session has newer changes already
+            return False  # the session already has newer writes
         return True

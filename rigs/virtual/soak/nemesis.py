@@ -1,7 +1,7 @@
-"""Causes random faults in a soak: the same that a person can cause (host_ui/client/faults.py).
+"""Random fault injection for the soak test, using the faults of host_ui/client/faults.py.
 
-For some seconds, up to three faults happen at the same time. Then everything is repaired, and there
-is a pause before the next ones."""
+Up to three faults overlap for a few seconds. Then everything is healed, and a pause follows.
+"""
 
 from collections import Counter
 from random import Random
@@ -10,30 +10,39 @@ from raftnow.host_ui.client.faults import LASTING, Fault, FaultError, FaultInjec
 from raftnow.host_ui.client.link import clock_ms
 
 _FIRST_S = 1.5
-_SPELL_S = 5
+_FAULT_PHASE_S = 5
 _REST_S = 4
 FAULTS = ("kill", "kill", "blackout", "pause", "pause", "partition", "partition", "cut", "mute")
 FAULTS += ("deafen", "step-down", "time-out", "transfer", "remove", "add")
 
 
 def schedule(seed: int, seconds: float) -> list[tuple[float, str]]:
-    """The events of a soak: [(time in s, one of FAULTS or "heal")], in order."""
+    """Return the fault schedule as a sorted list of (time in s, one of FAULTS or "heal")."""
     random = Random("%d/schedule" % seed)
     events, begin_s = [], _FIRST_S
     while begin_s < seconds:
         for _ in range(random.randint(1, 3)):
-            events.append((random.uniform(begin_s, begin_s + _SPELL_S / 2), random.choice(FAULTS)))
-        events.append((begin_s + _SPELL_S, "heal"))
-        begin_s += _SPELL_S + random.uniform(1, _REST_S)
+            events.append(
+                (random.uniform(begin_s, begin_s + _FAULT_PHASE_S / 2), random.choice(FAULTS))
+            )
+        events.append((begin_s + _FAULT_PHASE_S, "heal"))
+        begin_s += _FAULT_PHASE_S + random.uniform(1, _REST_S)
     return sorted(event for event in events if event[0] < seconds)
 
 
 class Nemesis:
-    """Causes faults in `demo`, a VirtualCluster: the `events` of `schedule`, with details from
-    `random`. `link`: a client. `on_progress(line)` is called for each fault."""
+    """The fault injector of a soak test.
+
+    Args:
+        demo: The VirtualCluster.
+        link: The Link through which faults are injected.
+        events: The result of `schedule`.
+        random: The Random that picks each fault's targets and strength.
+        on_progress: Called with a message for each fault.
+    """
 
     def __init__(self, demo, link, events, random, on_progress):
-        self.done = Counter()  # faults, by kind
+        self.done = Counter()  # injected faults, by kind
         self._events = list(reversed(events))
         self._nodes = demo.cluster.nodes
         self._demo = demo
@@ -44,7 +53,7 @@ class Nemesis:
         self._switched_on = self._boots()
 
     def step(self, now_s):
-        """Cause the faults that are due. `now_s`: seconds since the start."""
+        """Inject the faults that are due at `now_s` seconds after the start."""
         while self._events and self._events[-1][0] <= now_s:
             _, kind = self._events.pop()
             if kind == "heal":
@@ -54,12 +63,12 @@ class Nemesis:
             try:
                 self._injector.do(fault, clock_ms())
             except FaultError:
-                continue  # there is no leader now that could do it
+                continue  # this fault needs a leader, and there is none
             self.done[kind] += 1
             self._on_progress("%6.1f s  %s" % (now_s, fault))
 
     def _fault(self, kind):
-        """A fault of this kind. Half of them hit the leader, as that does the most harm."""
+        """Pick a fault of this kind. Half of them target the leader, which does the most harm."""
         random, nodes = self._random, list(self._nodes)
         if kind == "blackout":
             return Fault("kill", (tuple(nodes),))
@@ -71,18 +80,17 @@ class Nemesis:
         some, others = tuple(nodes[:count]), tuple(nodes[count:])
         amount = {"pause": random.randint(200, 2000), "mute": 50, "deafen": 50}.get(kind, 100)
         groups = (some, others) if kind in ("partition", "cut") else (some,)
-        return Fault(kind, groups, amount, _SPELL_S // 2 if kind in LASTING else None)
+        return Fault(kind, groups, amount, _FAULT_PHASE_S // 2 if kind in LASTING else None)
 
     def heal(self):
-        """Switch all boards on. Removed boards join again by themselves, and other faults have
-        ended."""
+        """Switch all boards on. Removed nodes rejoin by themselves, and other faults expire."""
         for node in self._nodes:
-            # A board whose process ended by itself counts as a reset.
+            # A board whose process exited by itself counts as a reset.
             self._switched_on += self._demo.boards.state(self._demo.board(node)) == "off"
             self._demo.start(node)
 
     def resets(self):
-        """How often boards have restarted by themselves, because their app failed."""
+        """Return how often boards have crashed and restarted by themselves."""
         return self._boots() - self._switched_on
 
     def _boots(self):

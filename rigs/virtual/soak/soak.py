@@ -1,4 +1,4 @@
-"""Runs a soak: virtual boards, clients and random faults in real time, and a check at the end."""
+"""The soak test: clients and random faults on virtual boards in real time, then a final check."""
 
 import select
 import time
@@ -17,18 +17,18 @@ from rigs.virtual.soak.clients import Notes, SoakClient, now_us
 from rigs.virtual.soak.nemesis import Nemesis, schedule
 
 NODES = 5
-# The collector accepts four clients: these, and the one that causes faults.
+# The collector accepts four clients: these, and the nemesis.
 LINKS = 3
 CLIENTS_A_LINK = 3
 HISTORY = DATA / "soak" / "history.txt"
 SETTLE_S = 60  # for a leader, all voters, a write and equal stores after the last fault
-DRAIN_S = 30  # after the last fault, clients get their last answers within this time
+DRAIN_S = 30  # time for pending requests to finish after the last fault
 STEP_S = 0.01
-# Writing and erasing flash takes some time, so that the power is also cut meanwhile. But it is
-# faster than a real flash: if two nodes lead by mistake, it is only for a moment, and writes must
-# fit into it.
+# Flash operations take time, so that power cuts can interrupt them. They are faster than on a real
+# chip, because a bug that allows two leaders does so only briefly, and writes must fit in that
+# time.
 FLASH: dict = {"program_us": 200, "erase_us": 4000}
-# Removed and demoted nodes vote again before the next faults.
+# Short enough that removed and demoted nodes are voters again before the next faults.
 SETTINGS = {"promote_ms": 2000}
 
 
@@ -41,10 +41,25 @@ def run(
     history: Path = HISTORY,
     root: Path = ROOT,
 ) -> dict:
-    """Run a soak for `minutes`; returns the result as a dict for JSON. `seed`: of the faults; None:
-    any. `calm`: without faults. `history`: the file for all requests and answers. `root`: the
-    folder with the nodes' firmware. `on_progress(line)` is called with the progress. Raises
-    LinkError or VirtualBoardError if it cannot begin."""
+    """Run a soak test.
+
+    Args:
+        minutes: The duration.
+        seed: The random seed, or None to pick one.
+        on_progress: Called with each line of progress.
+        nodes: The number of nodes.
+        calm: Inject no faults, and fail if the leader changes.
+        history: The file to which the operation history is written.
+        root: The source tree with the firmware.
+
+    Returns:
+        A JSON-serializable report. `ok` is true if the history is linearizable and `wrong`, the
+        list of other failures, is empty.
+
+    Raises:
+        VirtualBoardError: The cluster could not be started.
+        LinkError: The cluster is unreachable, or elected no first leader.
+    """
     if seed is None:
         seed = SystemRandom().randrange(1_000_000)
     on_progress("seed %d" % seed)
@@ -59,7 +74,7 @@ def run(
             soak.run(minutes * 60)
             wrong = soak.settle()
         finally:
-            # Save the history also if the soak was stopped.
+            # Save the history even if the run was interrupted.
             history.parent.mkdir(parents=True, exist_ok=True)
             history.write_text(str(soak.notes.history))
     changes = len(soak.leaders) - 1
@@ -87,31 +102,31 @@ def run(
 class _Soak:
     def __init__(self, demo, events, seed, on_progress, links):
         self.notes = Notes()
-        self.leaders = {}  # term -> nodes that were heard to lead in it
+        self.leaders = {}  # term -> nodes that sent Append in that term
         self._nodes = demo.cluster.nodes
         self._voters = len(demo.cluster.first_voters)
         self._open = lambda: links.enter_context(Link.to(demo.cluster, self._on_frame))
         self._watch = self._open()
         self._watch.wait_leader(SETTLE_S)
-        draws = Random("%d/nemesis" % seed)
-        self.nemesis = Nemesis(demo, self._watch, events, draws, on_progress)
+        rng = Random("%d/nemesis" % seed)
+        self.nemesis = Nemesis(demo, self._watch, events, rng, on_progress)
         self._links = [self._open() for _ in range(LINKS)]
         self._clients = []
         for number, link in enumerate(self._links * CLIENTS_A_LINK, 1):
-            draws = Random("%d/%d" % (seed, number))
+            rng = Random("%d/%d" % (seed, number))
             self._clients.append(
-                SoakClient("client%d" % number, link, self._nodes, draws, self.notes)
+                SoakClient("client%d" % number, link, self._nodes, rng, self.notes)
             )
 
     def run(self, seconds):
-        """Cause faults and send requests for this time, then wait for the last answers."""
+        """Inject faults and send requests for `seconds`, then drain the pending requests."""
         begin_s = time.monotonic()
         while time.monotonic() - begin_s < seconds:
             self._step()
             self.nemesis.step(time.monotonic() - begin_s)
         self.nemesis.heal()
         for client in self._clients:
-            client.goes_on = False
+            client.is_active = False
         end_s = time.monotonic() + DRAIN_S
         while time.monotonic() < end_s and not all(client.idle for client in self._clients):
             self._step()
@@ -135,14 +150,16 @@ class _Soak:
             self.leaders.setdefault(message.term, set()).add(message.src)
 
     def settle(self):
-        """Everything is repaired. Now all voters must be back, a write must succeed, and all
-        stores must be equal. Returns what is wrong, in sentences."""
+        """Check that the healed cluster recovers, and return a message for each failure.
+
+        All voters must be back, a write must commit, and all stores must be equal.
+        """
         wrong = [
             "nodes %s all led in term %d" % (sorted(leaders), term)
             for term, leaders in self.leaders.items()
             if len(leaders) > 1
         ]
-        # A new link has heard nothing yet, so it reads only what the repaired cluster says.
+        # A new link has no state from before the cluster was healed.
         self._watch = self._open()
         end_s = time.monotonic() + SETTLE_S
         for demand, failure in (
@@ -175,7 +192,7 @@ class _Soak:
         return command.state == DONE
 
     def _equal(self):
-        """Read the store of each node, and the newest one through each node."""
+        """Return whether a stale and a linearizable read through every node all agree."""
         stores = []
         for node in self._nodes:
             for level in (LINEARIZABLE, STALE):
