@@ -1,8 +1,8 @@
 """The Raft core of raftnow: the protocol and the key-value store, without any I/O.
 
-Clock, radio, flash and random numbers come in from outside. So the same files run on an ESP32, on
-virtual boards, in the simulator and in the tests. `raft.core` says what a driver has to do, and
-`raft.interfaces` what it has to provide. Here, three nodes elect a leader and replicate one write:
+The clock, radio, flash and random numbers are injected, so the same files run on an ESP32, on
+virtual boards, in the simulator and in the tests. `raft.core` describes what a driver must do, and
+`raft.interfaces` what it must provide. Here, three nodes elect a leader and replicate one write:
 
 >>> from random import Random
 >>> from raftnow.raft import auth, core, kvstore, membership, message, settings, wire

@@ -1,17 +1,16 @@
-"""Who acknowledges an AppendEntries, and when (docs/protocol.md, acks in turn, overhearing).
+"""Ack scheduling and overheard commit (docs/protocol.md, "Acks in turn, and overheard").
 
-Each ack costs the channel as much as the frame that it answers. So the leader names in each frame
-the nodes that are to answer, and they answer one after the other:
+An ack uses as much airtime as the frame that it answers. So each AppendEntries carries an ack mask
+that selects the nodes that must reply, and they reply in consecutive time slots:
 
-    an idle voter          every fourth heartbeat
-    a learner              every eighth, as there may be many
-    a frame with entries,  as many voters as make a majority with the leader
-    or that a read needs
-    everybody              if that was not enough, or if too few were heard recently
+    idle voter                  acks every fourth heartbeat
+    learner                     acks every eighth heartbeat, because there may be many learners
+    new entries, pending read   just enough voters ack to form a majority with the leader
+    fallback                    all nodes ack if that failed, or if too few have acked recently
 
-Acks are broadcast, so all nodes hear them. A follower that holds the leader's entries of this
-term, and hears that a majority has them on flash, knows without another frame that they are
-committed.
+Acks are broadcast, so followers overhear them. A follower that holds the leader's entries of the
+current term, and overhears that they are durable on a majority, commits them without waiting for
+another AppendEntries.
 """
 
 from raftnow.raft.membership import MEMBERS_MAX
@@ -24,35 +23,35 @@ if TYPE_CHECKING:
     from raftnow.raft.replication import Progress
     from raftnow.raft.state import RaftState
 
-_BEATS = const(4)  # heartbeats from one ack of an idle voter to its next
-_FRESH_BEATS = const(3)  # heartbeats within which a majority should answer: as long as a lease
-_GUARD_SLOTS = const(6)  # until the last ack that was asked for is heard and handled
-_NOT_REQUESTED = const(2)  # order of answers: voters (0), learners (1), nodes that were not asked
+_BEATS = const(4)  # heartbeats between two acks of an idle voter
+_FRESH_BEATS = const(3)  # heartbeats within which a majority should ack: one lease period
+_GUARD_SLOTS = const(6)  # slots allowed for receiving and handling the last requested ack
+_NOT_REQUESTED = const(2)  # reply rank: voters are 0, learners 1, nodes outside the ack mask 2
 
 
-# The leader asks.
+# Leader side.
 
 
 class AckSchedule:
-    """Whose turn it is to answer the leader.
+    """The leader's round-robin state for choosing which followers must ack.
 
-    Invariant, on a leader: `members` holds the same objects as `raft.followers`.
+    Invariant, on a leader: `members` holds the same `Progress` objects as `raft.followers`.
     """
 
     def __init__(self) -> None:
-        self.beat = 0
-        self.beat_at_ms = 0
-        self.next_slot = 0
-        self.members: list[tuple[int, Progress]] = []  # each with its slot in the configuration
-        self.all_mask = 0  # bits of all their slots
-        self.confirm_seq = 0  # a majority is to answer an AppendEntries newer than this one
+        self.beat = 0  # number of heartbeat periods so far
+        self.beat_at_ms = 0  # when the next period starts
+        self.next_slot = 0  # where the round-robin choice of voters continues
+        self.members: list[tuple[int, Progress]] = []  # (configuration slot, progress)
+        self.all_mask = 0  # the ack mask that selects all of `members`
+        self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
 
     def begin(self, raft: "RaftState") -> None:
-        """We lead from now on. No AppendEntries of this term has left yet."""
+        """Start a term as leader. No AppendEntries of this term has been sent yet."""
         self.confirm_seq = raft.append_seq
 
     def update_members(self, raft: "RaftState") -> None:
-        """The leader has other followers, or a new configuration."""
+        """Rebuild `members` after the followers or the configuration have changed."""
         self.all_mask = 0
         self.members = []
         for slot, peer in enumerate(raft.configuration.identities):
@@ -62,39 +61,56 @@ class AckSchedule:
 
 
 def request_confirmation(raft: "Raft") -> None:
-    """A read waits for proof that we still lead: the next AppendEntries asks a majority. It leaves
-    at once, or `slot_ms` after the one before, so that several reads share it."""
+    """Request acks from a majority with the next AppendEntries, to confirm leadership for a read.
+
+    That frame is sent at once, but no sooner than `slot_ms` after the previous one, so that
+    concurrent reads share it.
+    """
     raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
-    if not is_confirmed(raft, raft.append_seq):  # as it is for the only voter
+    if not is_confirmed(raft, raft.append_seq):  # always confirmed on a sole voter
         due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
         raft.schedule_send(max(0, min(due_ms, raft.heartbeat_at_ms) - raft.now_ms))
 
 
 def is_confirmed(raft: "Raft", seq: int) -> bool:
-    """True if a majority of the voters has answered AppendEntries newer than `seq`."""
+    """Return True if a majority of the voters has acked an AppendEntries newer than `seq`."""
     return majority_has(raft, "acked_seq", seq)
 
 
 def majority_is_in_sync(raft: "Raft") -> bool:
-    """True if a majority of the voters lacks nothing that was broadcast."""
+    """Return True if a majority of the voters is not known to lack any broadcast entry."""
     behind = 0
     for peer in raft.configuration.voters:
         behind += peer != raft.identity and raft.followers[peer].is_behind()
     return len(raft.configuration.voters) - behind >= raft.configuration.majority
 
 
-def majority_has(raft: "Raft", what: str, above: int) -> bool:
-    """True if a majority of the voters, leader included, have `what` (of their Progress) above."""
-    found = 0
+def majority_has(raft: "Raft", field: str, above: int) -> bool:
+    """Return True if a `Progress` field exceeds a threshold on a majority of the voters.
+
+    Args:
+        raft: The leader. It always counts towards the majority if it is a voter.
+        field: The name of an integer attribute of `Progress`.
+        above: The exclusive threshold.
+    """
+    count = 0
     for peer in raft.configuration.voters:
-        if peer == raft.identity or getattr(raft.followers[peer], what) > above:
-            found += 1
-    return found >= raft.configuration.majority
+        if peer == raft.identity or getattr(raft.followers[peer], field) > above:
+            count += 1
+    return count >= raft.configuration.majority
 
 
 def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
-    """Bits, by slot in the configuration, for an AppendEntries up to `last_index`; `is_new`: with
-    entries that were not sent before."""
+    """Choose the followers that must ack the next AppendEntries, and mark their acks as pending.
+
+    Args:
+        raft: The leader.
+        last_index: The last log index that the frame covers.
+        is_new: Whether the frame carries entries that have not been sent before.
+
+    Returns:
+        A bit mask, indexed by configuration slot.
+    """
     schedule = raft.ack_schedule
     mask = 0
     if raft.now_ms >= schedule.beat_at_ms:
@@ -111,7 +127,7 @@ def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
     if is_new or not is_confirmed(raft, schedule.confirm_seq):
         mask = _add_voters_for_quorum(raft, mask)
     for slot, follower in schedule.members:
-        # A majority was asked before, and too few acks have come.
+        # These entries were sent before, and too few acks have arrived to commit them.
         is_missed = not is_new and raft.commit_index < last_index > follower.match_index
         if is_missed or raft.configuration.identities[slot] == raft.transfer_to:
             mask |= 1 << slot
@@ -121,14 +137,16 @@ def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
 
 
 def _is_ack_overdue(raft: "Raft", follower: "Progress") -> bool:
-    """True if the frame that asked for its ack, or the ack itself, seems to be lost."""
+    """Return True if the request for this follower's ack, or the ack itself, appears to be lost."""
     waited_ms = raft.now_ms - follower.ack_requested_ms
     return follower.is_ack_pending and waited_ms >= raft.settings.heartbeat_ms // 2
 
 
 def _add_voters_for_quorum(raft: "Raft", mask: int) -> int:
-    """Add voters to `mask`, in turn, until they are a majority with the leader. Add all voters if
-    too few have answered when they were last asked."""
+    """Add voters to `mask`, round-robin, until they form a majority with the leader.
+
+    Voters with an overdue ack are skipped. If too few others remain, all voters are added.
+    """
     schedule = raft.ack_schedule
     voters = raft.configuration.voters
     missing = raft.configuration.majority - (raft.identity in voters)
@@ -153,64 +171,65 @@ def _add_voters_for_quorum(raft: "Raft", mask: int) -> int:
     return mask
 
 
-# The others answer.
+# Follower side.
 
 
 class AckState:
-    """What a follower has heard in this term, and the ack that it owes.
+    """What a follower has received and overheard in this term, and its pending reply.
 
     Invariants:
 
-    - All but `last_leader` belongs to the current term.
-    - `matched_index <= log.last_index`. It falls only when the log is truncated or replaced.
-    - The values in `acks` are lower bounds, so they may be forgotten. They may exceed
+    - Every field except `last_leader` refers to the current term.
+    - `matched_index <= log.last_index`. It decreases only when the log is truncated or replaced.
+    - The values in `acks` are lower bounds, so it is safe to discard them. They may exceed
       `log.last_index`.
-    - Each node in `acked_by` has acked the frame (`epoch`, `seq`), up to `matched_index` at least,
+    - Each node in `acked_by` has acked the frame (`epoch`, `seq`) up to at least `matched_index`,
       and has granted the lease.
     """
 
     def __init__(self) -> None:
-        # Identity -> up to here its log is on flash, and equal to the leader's.
+        # Identity -> highest index up to which that node's log is durable and matches the leader's.
         self.acks: dict[int, int] = {}
-        self.leader = self.last_leader = NOBODY  # identities, of this term and of an earlier one
+        self.leader = self.last_leader = NOBODY  # identities: in this term, in an earlier one
         self.reset()
 
     def reset(self) -> None:
-        """Another term begins: forget all that was heard before."""
+        """Discard the state of the previous term."""
         self.acks.clear()
         self.last_leader = self.leader or self.last_leader
         self.leader = NOBODY
-        self.matched_index = 0  # up to here our log is equal to the leader's
-        self.leader_commit = 0
-        # Our next ack names the newest AppendEntries, by its epoch and sequence.
+        self.matched_index = 0  # our log matches the leader's up to this index
+        self.leader_commit = 0  # the highest commit index that the leader has sent
+        # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
         self.epoch = self.seq = 0
-        self.grants_lease = False  # whether we have given the promise that it asks for
-        self.acked_by = 0  # bits of the nodes that have also answered it
+        self.grants_lease = False  # whether we granted the lease that this frame requests
+        self.acked_by = 0  # bit mask, by slot, of the nodes whose acks of this frame we overheard
         self.cancel_reply()
 
     def invalidate_from(self, index: int) -> None:
-        """Our log has changed from `index` on."""
+        """Record that our log has changed from `index` on."""
         self.matched_index = min(self.matched_index, index - 1)
 
     def cancel_reply(self) -> None:
-        """We owe no answer."""
-        self.due_ms: int | None = None  # when our answer leaves; None: none is planned
-        self.wait_ms: int | None = None  # its delay after our write; None: that has begun already
-        self.is_requested = False
-        # Unasked, we answer only if the leader may not know this is committed.
+        """Cancel the pending ack or vote."""
+        self.due_ms: int | None = None  # when the reply is sent; None if none is scheduled
+        # A delay that starts after our write; None once it has started.
+        self.wait_ms: int | None = None
+        self.is_requested = False  # whether the reply is mandatory: requested, or a gap report
+        # An unsolicited ack is sent only if the leader may not know that this index is committed.
         self.pending_index = 0
-        self.gap_index: int | None = None  # we lack entries after this one; None: the logs agree
-        self.gap_term = 0
-        # If the answer is a vote: the candidate's id and incarnation, and the flags to send.
+        self.gap_index: int | None = None  # the logs may match up to here; None if there is no gap
+        self.gap_term = 0  # the term of our entry at `gap_index`
+        # If the reply is a vote: (candidate id, candidate incarnation, flags).
         self.vote: tuple[int, int, int] | None = None
 
 
 def note_append(raft: "Raft", message: "Message") -> None:
-    """An AppendEntries of this term's leader has come: our next ack names it."""
+    """Record an AppendEntries from the current leader, so that our next ack refers to it."""
     ack_state = raft.ack_state
     is_same_epoch = message.sender == ack_state.leader and message.epoch == ack_state.epoch
     if is_same_epoch and message.seq < ack_state.seq:
-        return  # a late copy
+        return  # a delayed frame
     ack_state.leader = message.sender
     ack_state.epoch = message.epoch
     ack_state.seq = message.seq
@@ -219,11 +238,18 @@ def note_append(raft: "Raft", message: "Message") -> None:
 
 
 def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) -> None:
-    """Our log is equal to the leader's up to `index`; `is_new`: this frame brought some of it."""
+    """Record that an AppendEntries passed the consistency check, and schedule an ack if needed.
+
+    Args:
+        raft: The follower.
+        message: The AppendEntries.
+        index: Our log matches the leader's up to this index.
+        is_new: Whether this frame carried entries beyond the previous match.
+    """
     ack_state = raft.ack_state
     if index > ack_state.matched_index:
         ack_state.matched_index = index
-        ack_state.acked_by = 0  # earlier answers may not have included this much
+        ack_state.acked_by = 0  # earlier acks may not cover the new index
     ack_state.acks[ack_state.leader] = max(
         ack_state.acks.get(ack_state.leader, 0), message.durable_index
     )
@@ -243,10 +269,18 @@ def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) ->
 
 
 def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
-    """We lack the entry before those in `message`; the logs may agree up to `index` of `term`."""
+    """Schedule the rejection of an AppendEntries that failed the consistency check (§5.3).
+
+    Args:
+        raft: The follower.
+        message: The rejected AppendEntries.
+        index: The backtracking hint: the highest index at which the logs may match.
+        term: The term of our entry at `index`.
+    """
     ack_state = raft.ack_state
     if ack_state.gap_index is None or index < ack_state.gap_index:
-        # A retransmission may take several frames, of which the last one asks. Name the lowest gap.
+        # A retransmission may span several frames, and only the last one requests an ack. Report
+        # the lowest gap.
         ack_state.gap_index = index
         ack_state.gap_term = term
     _schedule_ack(raft, message, True)
@@ -255,15 +289,18 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
 def _is_requested(raft: "Raft", message: "Message") -> bool:
     slot = raft.configuration.slot(raft.identity)
     if slot is None:
-        # We are not in the configuration that we know: answer now and then, so that the leader
-        # notices.
+        # We are not in our own newest configuration, so the mask has no bit for us. Reply to every
+        # eighth frame, so that the leader notices us.
         return message.count % 8 == raft.id % 8
     return message.ack_mask >> slot & 1 > 0
 
 
 def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
-    """Answer one after the other, voters first; with each frame, another node begins. A node that
-    was not asked waits until all others have answered."""
+    """Schedule our ack in its time slot.
+
+    Voters reply before learners, and the order rotates with each frame. A node outside the ack mask
+    waits until all selected nodes have replied.
+    """
     ack_state = raft.ack_state
     members = raft.configuration.members
     count = len(members)
@@ -279,7 +316,7 @@ def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
     if mine >= _NOT_REQUESTED * count:
         wait_ms += _GUARD_SLOTS * slot_ms
     if is_requested and not ack_state.is_requested:
-        ack_state.due_ms = None  # forget when we would have answered unasked
+        ack_state.due_ms = None  # discard the time of the unsolicited ack
     ack_state.wait_ms = wait_ms if ack_state.wait_ms is None else min(wait_ms, ack_state.wait_ms)
     ack_state.is_requested = ack_state.is_requested or is_requested
     if not ack_state.wait_ms:
@@ -287,7 +324,7 @@ def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
 
 
 def reply_if_due(raft: "Raft") -> None:
-    """Send the ack that we owe, if it is time and the leader needs it."""
+    """Send the pending ack or vote if it is due. Suppress an unsolicited ack that is redundant."""
     ack_state = raft.ack_state
     if ack_state.wait_ms is not None and not (ack_state.wait_ms and raft.unsaved):
         due_ms = raft.now_ms + ack_state.wait_ms
@@ -327,8 +364,16 @@ def reply_if_due(raft: "Raft") -> None:
 
 
 def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
-    """Answer a request for votes, one voter after the other, as votes sent together would collide.
-    The lost leader is left out. Whoever hears the next leader first does not vote any more."""
+    """Schedule the reply to a RequestVote in this voter's time slot.
+
+    Simultaneous votes would collide. The candidate and the previous leader get no slot. The vote is
+    cancelled if an AppendEntries from the new leader arrives first.
+
+    Args:
+        raft: The voter.
+        request: The RequestVote.
+        flags: The flags of the Vote frame: GRANTED and PRE_VOTE.
+    """
     ack_state = raft.ack_state
     voters = raft.configuration.voters
     position = 0
@@ -343,35 +388,36 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
 
 
 def _leader_knows(raft: "Raft", index: int) -> bool:
-    """True if the leader knows that `index` is committed, or can tell by the others' acks."""
+    """Return True if the leader knows that `index` is committed, or can infer it from other acks."""
     ack_state = raft.ack_state
     count = sum([ack_state.acks.get(peer, 0) >= index for peer in raft.configuration.voters])
     return ack_state.leader_commit >= index or count >= raft.configuration.majority
 
 
 def on_ack(raft: "Raft", message: "Message") -> None:
-    """Another node acknowledges entries to this term's leader: count that, too."""
+    """Count an ack that another node has sent to the current leader."""
     if message.term != raft.term or not message.flags & SUCCESS:
         return
     ack_state = raft.ack_state
     if len(ack_state.acks) > MEMBERS_MAX:
-        ack_state.acks.clear()  # some are of former members; the leader tells us what is committed
+        ack_state.acks.clear()  # drop former members; the leader's commit index makes up for it
     ack_state.acks[message.sender] = max(ack_state.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
     if message.acked_seq == ack_state.seq and message.flags & LEASE_GRANTED:
-        # The leader reads the bits by its own configuration.
+        # The leader interprets the bits by its own configuration, so ours must be the same.
         if message.index >= ack_state.matched_index >= raft.configuration_index:
             slot = raft.configuration.slot(message.sender)
-            assert slot is not None  # `Raft.step` passes on only the answers of members
+            assert slot is not None  # `Raft.step` drops responses from non-members
             ack_state.acked_by |= 1 << slot
 
 
 def advance_commit(raft: "Raft") -> None:
-    """Commit what a majority of the voters has on flash, as far as our log is equal to the
-    leader's; the proof is in docs/protocol.md, acks in turn, and overheard.
+    """Advance a follower's commit index from overheard acks (overheard commit).
 
-    Our own log counts after our write, the leader's as far as it says, the others' by their acks of
-    this term; learners never count.
+    An entry is committed once it is durable on a majority of the voters, but only within the prefix
+    of our log that matches the leader's. Our own log counts once it is saved, the leader's up to
+    the `durable_index` that it sent, and the others' by their acks in this term. Learners never
+    count. The proof is in docs/protocol.md, "Acks in turn, and overheard".
     """
     ack_state = raft.ack_state
     limit = ack_state.matched_index

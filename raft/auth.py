@@ -1,15 +1,15 @@
-"""Frames are encrypted, then authenticated: only those who have the cluster secret can read or make
-them.
+"""Frame encryption and authentication (encrypt-then-MAC) with keys from the cluster secret.
 
-    0                16                                   end        end + 8
-    | header, in clear | AES-128, CBC; rest of a block: XOR | HMAC-SHA256 |
+    0                16                                     end           end + 8
+    | header, in clear | AES-128-CBC; partial last block: XOR | HMAC-SHA256 |
 
-The first 16 bytes name the sender and its clock, so no two frames have the same ones. Encrypted,
-they are the initialization vector of CBC (NIST SP 800-38A, appendix C). If the last block is not
-full, it is combined by XOR with the encryption of the block before, so that no frame grows.
+The first 16 bytes include the sender, its epoch and its sequence number, so they are unique to the
+frame. Their encryption is the CBC initialization vector (NIST SP 800-38A, appendix C). A partial
+last block is XORed with the encryption of the preceding ciphertext block, so frames need no
+padding.
 
-MicroPython has no `hmac`. The two padded key blocks are made once, and a tag takes two hashes (RFC
-2104, the first 8 bytes).
+MicroPython has no `hmac` module, so HMAC (RFC 2104) is implemented here. The two padded key blocks
+are precomputed, and a tag costs two hashes. It is truncated to 8 bytes.
 """
 
 from hashlib import sha256
@@ -31,24 +31,29 @@ _ECB = const(1)
 _CBC = const(2)
 _TAG_SIZE = const(8)
 _FRAME_MAX = const(250)
-_DISCOVERY = const(16)  # added to the number of a secret: the seal for Discover and Announce
+_DISCOVERY = const(16)  # added to a secret number to index its seal for Discover and Announce
 
 
 def network_name(name: str, generation: int) -> str:
-    """The name of a cluster on the air. `raftnow cluster recover` begins the next generation of a
-    cluster, which has another name: nodes of the one before do not belong to it."""
+    """Return the network name of one generation of a cluster.
+
+    `raftnow cluster recover` starts a new generation. Its network name differs, which excludes the
+    nodes of the previous generation.
+    """
     return name if generation == 1 else "%s#%d" % (name, generation)
 
 
 def cluster_hash(name: str) -> int:
-    """16 bits of SHA-256 over a cluster's network name: with them, nodes ignore frames of other
-    clusters without any decryption."""
+    """Return the first 16 bits of the SHA-256 of a network name.
+
+    Every header carries this hash, so frames of other clusters are dropped without decryption.
+    """
     digest = sha256(name.encode()).digest()
     return digest[0] | digest[1] << 8
 
 
 class Authenticator:
-    """HMAC-SHA256 with `mac_key`, of at most 64 bytes."""
+    """HMAC-SHA256 with a fixed `mac_key` of at most 64 bytes."""
 
     def __init__(self, mac_key: bytes) -> None:
         self._inner = bytearray(_HASH_BLOCK)
@@ -59,7 +64,7 @@ class Authenticator:
             self._outer[i] = byte ^ 0x5C
 
     def digest(self, data: "Buffer") -> bytes:
-        """The HMAC of `data`, 32 bytes."""
+        """Return the 32-byte HMAC of `data`."""
         inner = sha256(self._inner)
         inner.update(data)
         outer = sha256(self._outer)
@@ -67,11 +72,11 @@ class Authenticator:
         return outer.digest()
 
     def sign(self, view: memoryview, end: int) -> None:
-        """Write the tag of view[:end], 8 bytes, behind it."""
+        """Write the 8-byte tag of `view[:end]` to `view[end:end + 8]`."""
         view[end : end + _TAG_SIZE] = self.digest(view[:end])[:_TAG_SIZE]
 
     def verify(self, view: memoryview, end: int) -> bool:
-        """True if view[:end] has its tag behind it. That takes as long for a wrong one."""
+        """Return True if `view[:end]` is followed by its tag. The comparison is constant-time."""
         tag = self.digest(view[:end])
         wrong = 0
         for i in range(_TAG_SIZE):
@@ -80,13 +85,15 @@ class Authenticator:
 
 
 def derive(secret: bytes, use: bytes) -> bytes:
-    """A key of 32 bytes for one `use` (bytes) of `secret`. It does not reveal `secret`, or other
-    uses."""
+    """Derive a 32-byte key from `secret` for the purpose that the label `use` names.
+
+    The derived key reveals neither `secret` nor the keys for other labels.
+    """
     return Authenticator(secret).digest(use)
 
 
 class _Seal:
-    """Encrypts and signs frames with the keys derived from one secret."""
+    """The encryption and authentication state derived from one secret."""
 
     def __init__(self, secret: bytes) -> None:
         aes_keys = derive(secret, b"secrecy")
@@ -96,55 +103,66 @@ class _Seal:
         self._mix = bytearray(_BLOCK)
 
     def encrypt(self, view: memoryview, end: int) -> None:
-        """Encrypt view[16:end] in place."""
-        whole = end - end % _BLOCK
-        if whole > _BLOCK:
-            body = view[_BLOCK:whole]
+        """Encrypt `view[16:end]` in place."""
+        blocks_end = end - end % _BLOCK
+        if blocks_end > _BLOCK:
+            body = view[_BLOCK:blocks_end]
             self._chain(view).encrypt(body, body)
-        self._mix_rest(view, view, whole, end)
+        self._mix_rest(view, view, blocks_end, end)
 
     def decrypt(self, view: memoryview, clear: memoryview, end: int) -> None:
-        """Decrypt `clear`, which is a copy of view[:end], in place."""
-        whole = end - end % _BLOCK
-        if whole > _BLOCK:
-            body = clear[_BLOCK:whole]
+        """Decrypt `clear`, which must be a copy of `view[:end]`, in place."""
+        blocks_end = end - end % _BLOCK
+        if blocks_end > _BLOCK:
+            body = clear[_BLOCK:blocks_end]
             self._chain(view).decrypt(body, body)
-        self._mix_rest(view, clear, whole, end)
+        self._mix_rest(view, clear, blocks_end, end)
 
     def _chain(self, view: memoryview) -> aes:
         self._first.encrypt(view[:_BLOCK], self._mix)
         return aes(self._chain_aes_key, _CBC, self._mix)
 
-    def _mix_rest(self, encrypted: memoryview, view: memoryview, whole: int, end: int) -> None:
-        if whole == end:
+    def _mix_rest(self, encrypted: memoryview, view: memoryview, blocks_end: int, end: int) -> None:
+        if blocks_end == end:
             return
         mix = self._mix
-        self._first.encrypt(encrypted[whole - _BLOCK : whole], mix)
-        size = end - whole
-        rest = int.from_bytes(view[whole:end], "little") ^ int.from_bytes(mix[:size], "little")
-        view[whole:end] = rest.to_bytes(size, "little")
+        self._first.encrypt(encrypted[blocks_end - _BLOCK : blocks_end], mix)
+        size = end - blocks_end
+        rest = int.from_bytes(view[blocks_end:end], "little") ^ int.from_bytes(mix[:size], "little")
+        view[blocks_end:end] = rest.to_bytes(size, "little")
 
 
 class SecretRing:
-    """The cluster secret, and during a secret rotation also the next one. Their numbers are 0 to
-    15.
+    """The cluster secret and, during a secret rotation, the next one.
 
-    `secret_number`: of the secret for our own frames; frames with any secret in the ring are read.
-    DISCOVER and ANNOUNCE have a key that is derived from the cluster secret, the discovery key. A
-    collector has only that one (`only_discovery`).
+    Incoming frames are accepted with any secret in the ring. Discover and Announce frames use the
+    discovery key, which is derived from the secret.
+
+    Args:
+        secret: 16 to 64 bytes.
+        secret_number: The number of that secret, 0 to 15.
+        only_discovery: True if `secret` is itself the discovery key. A collector holds nothing
+            else.
+
+    Attributes:
+        secret_number: The number of the secret that seals outgoing frames.
     """
 
     def __init__(self, secret: bytes, secret_number: int = 0, only_discovery: bool = False) -> None:
         self.secret_number = secret_number
         self._only_discovery = only_discovery
         self._secrets = {}
-        self._seals = {}  # {number of the secret: _Seal}
+        self._seals = {}  # secret number (+ _DISCOVERY) -> _Seal, created on first use
         self._clear = bytearray(_FRAME_MAX)
         self._clear_view = memoryview(self._clear)
         self.add(secret_number, secret)
 
     def add(self, secret_number: int, secret: bytes) -> None:
-        """Also read frames of secret `secret_number`. `secret`: 16 to 64 bytes, else ValueError."""
+        """Add a secret to the ring, or replace the one with this number.
+
+        Raises:
+            ValueError: `secret` is not 16 to 64 bytes long.
+        """
         if not 16 <= len(secret) <= _HASH_BLOCK:
             raise ValueError("a cluster secret has 16 to 64 bytes, this one has %d" % len(secret))
         self._secrets[secret_number] = secret
@@ -152,15 +170,16 @@ class SecretRing:
         self._seals.pop(secret_number + _DISCOVERY, None)
 
     def has(self, secret_number: int) -> bool:
+        """Return True if the ring holds a secret with this number."""
         return secret_number in self._secrets
 
     def discovery_key(self, secret_number: int) -> bytes:
-        """The key of 32 bytes that a collector gets."""
+        """Return the 32-byte discovery key of a secret. This is the key that a collector is given."""
         return derive(self._secrets[secret_number], b"discovery")
 
     def _seal_for(self, kind: int, secret_number: int) -> _Seal:
-        """The _Seal of a type of frame, made when it is first needed."""
-        is_discovery = kind == DISCOVER or kind == ANNOUNCE  # a tuple would be made each time
+        """Return the seal for frame type `kind`, creating it on first use."""
+        is_discovery = kind == DISCOVER or kind == ANNOUNCE  # `in (...)` would allocate a tuple
         slot = secret_number + _DISCOVERY if is_discovery else secret_number
         if slot not in self._seals:
             derived = is_discovery and not self._only_discovery
@@ -169,15 +188,24 @@ class SecretRing:
         return self._seals[slot]
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
-        """Encrypt the frame buf[:end], and write its tag to buf[end:end + 8]."""
+        """Encrypt the frame `buf[:end]` in place, and write its tag to `buf[end:end + 8]`."""
         view = memoryview(buf)
         seal = self._seal_for(buf[1], self.secret_number)
         seal.encrypt(view, end)
         seal.authenticator.sign(view, end)
 
     def open(self, frame: "Buffer", end: int, secret_number: int) -> bytearray | None:
-        """frame[:end], decrypted, in a buffer that the next call uses again; None if its tag is
-        wrong."""
+        """Authenticate and decrypt a frame.
+
+        Args:
+            frame: The received frame. It is not modified.
+            end: The offset of the tag.
+            secret_number: The number from the frame's header. It must be in the ring.
+
+        Returns:
+            A buffer that starts with the plaintext of `frame[:end]` and is valid until the next
+            call, or None if the tag is wrong.
+        """
         view = memoryview(frame)
         seal = self._seal_for(frame[1], secret_number)
         if not seal.authenticator.verify(view, end):

@@ -1,11 +1,11 @@
-"""Entries for a candidate whose log is too short (docs/protocol.md, entries for a candidate).
+"""Log catch-up for a lagging candidate (docs/protocol.md, "Entries for a candidate").
 
-That candidate may be the only node that a majority hears: then Raft alone could never elect a
-leader. So a node that refuses to vote for it sends it the entries that it lacks. That commits
-nothing. It loses nothing either: whatever may be committed is in the longer log, too (§5.4.1).
+On a radio network, a node with an outdated log may be the only one that can reach a majority. Plain
+Raft then never elects a leader. So a node that denies it a pre-vote also sends it the missing
+entries. This commits nothing. It also loses nothing: every entry that may be committed is in the
+more up-to-date log too (§5.4.1).
 
-The entries are taken between elections, by a follower or pre-candidate: never while votes are
-being counted.
+Only a follower or pre-candidate accepts these entries, never a candidate that is counting votes.
 """
 
 from raftnow.raft.message import ACK, CANDIDATE, CATCH_UP, LEADER, NOBODY, SNAPSHOT
@@ -18,9 +18,17 @@ if TYPE_CHECKING:
 
 
 def send_catch_up(raft: "Raft", dst: int, last_index: int, last_term: int) -> None:
-    """Send candidate `dst` entries that it lacks. Its log is shorter than ours, and may be equal up
-    to `last_index` of `last_term`. Only after a long time without a leader: ordinary elections have
-    failed then."""
+    """Send missing entries to a candidate whose log is behind ours.
+
+    Nothing is sent until there has been no leader for two maximum election timeouts, which shows
+    that ordinary elections have failed.
+
+    Args:
+        raft: The sender.
+        dst: The candidate's id.
+        last_index: The highest index at which its log may match ours.
+        last_term: The term of its entry at that index.
+    """
     if raft.leader != NOBODY or raft.role == LEADER:
         return
     if raft.now_ms - raft.leader_contact_ms < 2 * raft.settings.election_max_ms:
@@ -35,37 +43,41 @@ def send_catch_up(raft: "Raft", dst: int, last_index: int, last_term: int) -> No
 
 
 def on_catch_up(raft: "Raft", message: "Message") -> None:
-    """Take over what a more up-to-date log holds beyond ours."""
+    """Handle a CatchUp frame: accept its entries if the sender's log is more up to date."""
     log = raft.log
     if message.dst != raft.id or message.term != raft.term or raft.leader != NOBODY:
         return
     if raft.role == CANDIDATE:
-        # The entries may change the voters, and our votes were granted to the log without them.
-        # They count only against the configuration with which we campaigned (thesis 4.1).
+        # The entries may change the set of voters, but our votes were granted to the log without
+        # them. Votes count only against the configuration that we campaigned with (thesis 4.1).
         return
     theirs = (message.last_term, message.last_index)
     if raft.role == LEADER or theirs <= (log.last_term, log.last_index):
         return
     if _contradicts(raft, message):
-        # An honest node can send this: a leader has committed entries since, which it lacks. Some
-        # other node of a majority has them (§5.4.2).
+        # A correct node can send this if it lacks entries that a leader has committed since. Every
+        # majority includes a node that has them (§5.4.2).
         return
     if log.term_at(message.prev_index) == message.prev_term:
         append_entries(raft, message.prev_index, message.entries)
         return
     agreed = log.find_conflict_by_term(message.prev_index, message.prev_term)
     agreed_term = log.term_at(agreed)
-    if agreed_term is not None:  # else it is in our snapshot
+    if agreed_term is not None:  # None if the entry has been compacted
         answer = raft.outbox.add(ACK, message.src, raft.term)
-        # It names no AppendEntries. Should that node lead later, this must not count as an ack.
+        # This reply refers to no AppendEntries, so it cannot count as an ack if its receiver
+        # becomes leader.
         answer.dst_epoch = answer.acked_seq = answer.flags = answer.overheard = 0
         answer.index = agreed
         answer.entry_term = agreed_term
 
 
 def violates_protocol(raft: "Raft", message: "Message") -> bool:
-    """True if an AppendEntries or InstallSnapshot of our term cannot come from its leader: we lead
-    this term ourselves, or the sender lacks an entry that is committed here (§5.4)."""
+    """Return True if an AppendEntries or InstallSnapshot of our term cannot be from its leader.
+
+    That is the case if we are the leader of this term (Election Safety), or if the sender lacks an
+    entry that we have committed (Leader Completeness, §5.4).
+    """
     if raft.role == LEADER:
         return True
     if message.type == SNAPSHOT:
@@ -75,8 +87,7 @@ def violates_protocol(raft: "Raft", message: "Message") -> bool:
 
 
 def _contradicts(raft: "Raft", message: "Message") -> bool:
-    """True if the sender's log lacks an entry that is committed here, or has terms in a wrong
-    order."""
+    """Return True if the sender's log conflicts with a committed entry, or has misordered terms."""
     index = message.prev_index
     term = message.prev_term
     if _differs(raft, index, term):
@@ -90,8 +101,11 @@ def _contradicts(raft: "Raft", message: "Message") -> bool:
 
 
 def _differs(raft: "Raft", index: int, term: int) -> bool:
-    """True if no log with an entry of `term` at `index` can hold all that is committed here; terms
-    never fall in a log."""
+    """Return True if a log with an entry of `term` at `index` must lack one of our committed
+    entries.
+
+    This relies on terms never decreasing along a log.
+    """
     log = raft.log
     if index > raft.commit_index:
         committed_term = log.term_at(raft.commit_index)

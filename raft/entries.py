@@ -1,9 +1,9 @@
-"""Log entries in a frame.
+"""The wire encoding of log entries.
 
     kind u8 | length u8 | [term u32] | data
 
-`kind` has 0x80 set if the term follows. Else the term is that of the entry before; for the first
-entry, that of the frame. `length` is that of the data.
+Bit 0x80 of `kind` is set if the term is present. Otherwise the entry has the term of the previous
+entry or, if it is the first, the term of the frame. `length` is the size of `data` in bytes.
 """
 
 from struct import pack_into, unpack_from
@@ -20,15 +20,25 @@ _HEAD = const(2)
 
 
 def size_of(entry: "Entry", term: int) -> int:
-    """Bytes that `entry` takes in a frame, after one of `term`."""
+    """Return the encoded size of `entry` in bytes, given that the previous entry has `term`."""
     entry_term, _, data = entry
     size = _HEAD + len(data)
     return size if entry_term == term else size + 4
 
 
 def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: int, end: int) -> int:
-    """Write `entries` into `buf` from `at` on, in a frame of `term`; return where they end, -1 if
-    they do not fit before `end`."""
+    """Encode entries into a frame buffer.
+
+    Args:
+        entries: The entries to encode.
+        term: The term in the frame's header.
+        buf: The frame buffer.
+        at: The offset of the first byte to write.
+        end: The offset at which the available space ends.
+
+    Returns:
+        The offset after the last entry, or -1 if the entries do not fit.
+    """
     for entry_term, kind, data in entries:
         size = len(data)
         start = at + _HEAD
@@ -49,8 +59,19 @@ def write(entries: "list[Entry]", term: int, buf: bytearray | memoryview, at: in
 
 
 def read(frame: "Buffer", at: int, end: int, term: int, entries: "list[Entry]") -> str | None:
-    """Read the entries in `frame` from `at` to `end` into the list `entries`; return None, or why
-    the frame is dropped: "body", or "field" for a number beyond 30 bits."""
+    """Decode the entries in `frame[at:end]`.
+
+    Args:
+        frame: The decrypted frame.
+        at: The offset of the first entry.
+        end: The offset after the last entry.
+        term: The term in the frame's header.
+        entries: The output list. It is cleared first.
+
+    Returns:
+        None on success. Otherwise the drop reason: "field" for a term of more than 30 bits, or
+        "body" for any other malformed entry.
+    """
     entries.clear()
     while at < end:
         if at + _HEAD > end:

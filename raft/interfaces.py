@@ -1,10 +1,10 @@
-"""What the core needs from its surroundings, and the types of the tuples that it passes around.
+"""The interfaces that the core depends on, and type aliases for its tuples.
 
-This module is for readers and type checkers. Boards never import it, and it is not in their
-firmware. An implementation does not inherit from these protocols: it only has their methods.
+This module exists for readers and type checkers, and is not part of the firmware. The protocols are
+structural: implementations do not inherit from them.
 
-The core calls the `StateMachine` itself. It never calls `Storage` or `Radio`: its driver does, in
-the order that `raft.core` prescribes, and Raft's guarantees depend on the contracts below.
+The core calls the `StateMachine` directly, but never `Storage` or `Radio`. The driver calls those,
+in the order that `raft.core` prescribes. Raft's guarantees depend on the contracts below.
 """
 
 from collections.abc import Sequence
@@ -20,10 +20,10 @@ Member = tuple[int, int, int, int]
 """A member of a configuration: (id, incarnation, role, chip)."""
 
 Requester = tuple[int, int, int, int]
-"""Who waits for an answer, and to what: (id, incarnation, epoch, request number)."""
+"""The sender of a request, and which request it is: (id, incarnation, epoch, request number)."""
 
 Fields = Sequence[tuple[str, str, str]]
-"""The fields of a frame, in their order: (name, format, meaning)."""
+"""The fields of a frame, in wire order: (name, format, description)."""
 
 Buffer = bytes | bytearray | memoryview
 Key = int | str
@@ -31,18 +31,17 @@ Value = int | str
 
 
 class StateMachine(Protocol):
-    """The replicated state (§2). `raft.kvstore.KeyValueStore` is the one that ships.
+    """The replicated state machine (§2), such as `raft.kvstore.KeyValueStore`.
 
     It must be deterministic: the same commands in the same order give the same results, snapshots
-    and digests, on every node and with every firmware version. So it uses no clock, random numbers,
-    files or dict order.
+    and digests, on every node and with every firmware version. So it must not depend on clocks,
+    random numbers, files or dict order.
     """
 
     def apply(self, command: bytes, /) -> int:
-        """Apply a committed command. After a restart, those since the last snapshot come again.
+        """Apply a committed command. After a restart, those since the last snapshot are replayed.
 
-        It must not raise, whatever the bytes are: every node would stop at this entry, after every
-        restart.
+        It must not raise for any input: every node would crash at this entry, after every restart.
 
         Args:
             command: At most `raft.wire.ENTRY_MAX` bytes.
@@ -84,7 +83,7 @@ class StateMachine(Protocol):
 
 
 class PersistentState(Protocol):
-    """The persistent state of Figure 2, as `Raft.restore` takes it."""
+    """The persistent state of Figure 2, as passed to `Raft.restore`."""
 
     term: int
     vote: int
@@ -95,18 +94,18 @@ class PersistentState(Protocol):
 
 
 class Storage(Protocol):
-    """Stable storage for term, vote, snapshot and log. `firmware.storage.journal.Journal` is one.
+    """Stable storage for term, vote, snapshot and log, such as `firmware.storage.journal.Journal`.
 
     Writes may be buffered until `sync`. After a power cut, storage holds everything that was
-    synced, followed by a prefix of the later writes, each either whole or absent. If a method
+    synced, followed by a prefix of the later writes, each either complete or absent. If a method
     raises, the node must restart without sending anything.
     """
 
     def recover(self) -> PersistentState:
-        """Read what was stored. Called once, before any write.
+        """Load the stored state. Called once, before any write.
 
         It must raise if synced data may have been lost: a node that has forgotten a vote or an ack
-        must not take part with its old identity.
+        must not participate under its old identity.
 
         Returns:
             The stored state; term 0 and no entries if the storage is new.
@@ -143,15 +142,11 @@ class Storage(Protocol):
         ...
 
     def sync(self) -> None:
-        """Return only when all earlier writes are durable. Then `Raft.saved` may be called."""
+        """Block until all earlier writes are durable. Then `Raft.saved` may be called."""
         ...
 
     def needs_compaction(self) -> bool:
-        """Tell whether space must be reclaimed.
-
-        Returns:
-            True if the next save must be a `rewrite`.
-        """
+        """Return True if space must be reclaimed, so the next save must be a `rewrite`."""
         ...
 
     def rewrite(self, term: int, vote: int, snapshot: Snapshot, log: Log, /) -> None:
@@ -167,14 +162,15 @@ class Storage(Protocol):
 
 
 class Radio(Protocol):
-    """A broadcast medium. `firmware.radio.espnow.EspNowRadio` is one.
+    """A broadcast medium, such as `firmware.radio.espnow.EspNowRadio`.
 
-    It may lose, duplicate, delay, reorder and corrupt frames, and deliver those of strangers. Each
-    frame should reach all nodes in range, whoever it is addressed to: followers overhear acks.
+    It may lose, duplicate, delay, reorder and corrupt frames, and deliver frames from unknown
+    senders. Each frame should reach all nodes in range, regardless of its destination, because
+    followers overhear acks.
     """
 
     frame: bytearray
-    """Begins with the frame that was received last. Valid until the next `receive`."""
+    """The buffer that holds the last received frame. Valid until the next `receive`."""
 
     def receive(self) -> int:
         """Move the next waiting frame into `frame`. It must neither block nor raise.
@@ -185,12 +181,12 @@ class Radio(Protocol):
         ...
 
     def send(self, frame: memoryview, /) -> object:
-        """Broadcast a frame, or drop it if that would mean waiting: the core retransmits.
+        """Broadcast a frame, or drop it if sending would block. The core retransmits.
 
         Args:
             frame: At most `raft.wire.FRAME_MAX` bytes. The caller reuses the buffer afterwards.
 
         Returns:
-            Anything. The driver does not depend on whether a frame left.
+            Anything. The driver does not depend on whether the frame was sent.
         """
         ...

@@ -1,18 +1,18 @@
-"""The key-value store that the nodes share: keys, each with a value.
+"""The replicated key-value store, and the encoding of its commands and snapshots.
 
-A key is an integer (0..65535) or a string. Its value is a string, or an integer of 32 bits signed.
+A key is an integer from 0 to 65535, or a string. A value is a signed 32-bit integer, or a string.
 
-    set       op u8, key, value; nothing as the value: delete
-    add       op u8, key, what is added
-    cas       op u8, key, expected value, value (compare and set)
-    snapshot  key, value, key, value, ... ascending: numbers first
+    set       op u8 = 1, key, value (nil deletes the key)
+    add       op u8 = 2, key, delta
+    cas       op u8 = 3, key, expected value, new value (compare-and-set)
+    snapshot  key, value, key, value, ... in ascending key order, integers first
 
-Keys and values are encoded in the same way. First comes one byte:
+Keys and values share one encoding, which starts with a tag byte:
 
-    0..128       length of a string, then utf-8
-    129..253     the integers 0..124
-    254          another integer, i32
-    255          nothing
+    0..128    a string of that many UTF-8 bytes follows
+    129..253  the integers 0..124
+    254       any other integer follows, as i32
+    255       nil
 """
 
 from binascii import crc32
@@ -44,40 +44,50 @@ _SMALL_MAX = const(124)
 
 KEY_MAX_BYTES = const(32)
 STRING_MAX_BYTES = const(128)
-BYTES_MAX = const(4500)  # enough for 500 numbered keys with any integers
+BYTES_MAX = const(4500)  # enough for 500 integer keys with arbitrary integer values
 _FIRST_KEYS = const(5)
 _DIGEST_MAX = const(0x3FFFFFFF)
 
 
 def set_command(key: "Key", value: "Value") -> bytes:
-    """The bytes of 'set `key` to `value`'.
+    """Encode a command that sets `key` to `value`.
 
-    `key`: an int of 0..65535, or a name: 1 to 32 bytes in utf-8, not only digits. `value`: an int
-    of 32 bits signed, or a string of at most 128 bytes. Raises ValueError, with a sentence for the
-    user. So do all builders.
+    Args:
+        key: An integer from 0 to 65535, or a string of 1 to 32 UTF-8 bytes that is not all digits.
+        value: A signed 32-bit integer, or a string of at most 128 UTF-8 bytes.
+
+    Raises:
+        ValueError: The key or value is invalid. The message is suitable for end users. The other
+            command builders validate their arguments in the same way.
     """
     if value is None:
-        raise ValueError("a value is missing: to have nothing at a key, delete it")
+        raise ValueError("a value is missing: to remove a key, delete it")
     return _command(SET, key, value)
 
 
 def delete_command(key: "Key") -> bytes:
-    """The bytes of 'delete `key`'. That is no error if nothing is there."""
+    """Encode a command that deletes `key`. Deleting a missing key succeeds."""
     return _command(SET, key, None)
 
 
 def add_command(key: "Key", delta: int) -> bytes:
-    """The bytes of 'add the int `delta` to `key`'. A missing key counts as 0."""
+    """Encode a command that adds `delta` to the value of `key`. A missing key counts as 0."""
     if type(delta) is not int:
         raise ValueError("only an integer can be added, not %r" % (delta,))
     return _command(ADD, key, delta)
 
 
 def cas_command(key: "Key", expected: "Value | None", value: "Value | None") -> bytes:
-    """The bytes of 'set `key` to `value` if it holds `expected`' (compare and set).
+    """Encode a compare-and-set command.
 
-    None stands for a missing key: as `value`, it deletes. Two long values may not fit into one
-    command: then this raises ValueError.
+    Args:
+        key: The key to change.
+        expected: The value that the key must have, or None if it must be missing.
+        value: The new value, or None to delete the key.
+
+    Raises:
+        ValueError: An argument is invalid, or the command exceeds `raft.wire.COMMAND_MAX` bytes, as
+            it can with two long strings.
     """
     return _command(CAS, key, expected, value)
 
@@ -86,18 +96,19 @@ def _command(op: int, key: "Key", *values: "Value | None") -> bytes:
     check_key(key)
     command = bytes([op]) + _packed(key) + b"".join([_packed(value) for value in values])
     if parse(command) is None:
-        raise ValueError("the text has characters that utf-8 has no bytes for")
+        raise ValueError("the string has characters that cannot be encoded in UTF-8")
     if len(command) > COMMAND_MAX:
-        text = "the command takes %d bytes, and one has at most %d: shorten name or values"
+        text = "the command is %d bytes long, and the limit is %d: shorten the key or the values"
         raise ValueError(text % (len(command), COMMAND_MAX))
     return command
 
 
 def check_key(key: object) -> None:
-    """Raises ValueError, with a sentence for the user, if `key` is no valid number or name."""
+    """Raise ValueError, with a message for end users, unless `key` is a valid key."""
     if isinstance(key, str):
         size = len(key.encode())
-        # On a command line, a name of digits would be a number. CPython also knows other digits.
+        # On a command line, an all-digit key would be parsed as an integer. The length check
+        # excludes non-ASCII digits, which only CPython's `isdigit` accepts.
         if 1 <= size <= KEY_MAX_BYTES and not (key.isdigit() and size == len(key)):
             return
     elif type(key) is int and 0 <= key <= 0xFFFF:
@@ -107,7 +118,7 @@ def check_key(key: object) -> None:
 
 
 def _packed(value: "Value | None") -> bytes:
-    """The bytes of a key or a value. Raises ValueError."""
+    """Encode a key or a value. Raise ValueError if it has the wrong type or size."""
     if isinstance(value, str):
         data = value.encode()
         if len(data) <= STRING_MAX_BYTES:
@@ -115,7 +126,7 @@ def _packed(value: "Value | None") -> bytes:
         raise ValueError("a string has at most %d bytes, not %d" % (STRING_MAX_BYTES, len(data)))
     if value is None:
         return b"\xff"
-    if type(value) is not int:  # a bool is one for CPython only
+    if type(value) is not int:  # excludes bool, which is an int only on CPython
         raise ValueError("a value is an integer or a string, not %r" % (value,))
     if 0 <= value <= _SMALL_MAX:
         return pack("B", _ZERO + value)
@@ -125,7 +136,7 @@ def _packed(value: "Value | None") -> bytes:
 
 
 def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
-    """(key or value that begins at `at`, where it ends). Raises ValueError if it is malformed."""
+    """Return the key or value at offset `at` and its end offset. Raise ValueError if malformed."""
     if at < len(data):
         head = data[at]
         at += 1
@@ -141,19 +152,24 @@ def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
                     return text, end
             else:
                 value = unpack_from("<i", data, at)[0]
-                if not 0 <= value <= _SMALL_MAX:  # small ones have to be encoded in one byte
+                # The encoding is canonical: small ones use one byte.
+                if not 0 <= value <= _SMALL_MAX:
                     return value, end
     raise ValueError("neither a string nor an integer")
 
 
 def _is_strict_utf8(text: str) -> bool:
-    """False for text that only MicroPython accepts: overlong forms, and surrogates."""
+    """Return False for overlong forms and surrogates, which MicroPython's decoder accepts."""
     return all([chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text])
 
 
 def parse(command: bytes) -> tuple | None:
-    """(op, key, expected value, value, where the key ends); None if `command` is malformed.
-    Only a cas has an expected value."""
+    """Decode a command.
+
+    Returns:
+        (op, key, expected value, value, offset after the key), or None if `command` is malformed.
+        The expected value is None unless op is CAS.
+    """
     try:
         op = command[0]
         key, end = _read(command, 1)
@@ -169,43 +185,55 @@ def parse(command: bytes) -> tuple | None:
 
 
 class KeyValueStore:
-    """`values`: {key: value}. At first, the keys 0 to 4 hold 0. A snapshot has at most
-    `bytes_max` bytes (up to 65535), which must be the same on all nodes: they have to reject the
-    same commands.
+    """A size-limited key-value store that implements `raft.interfaces.StateMachine`.
 
-    `changed(key, value)`, if set, is called for each key that changes; the value is None if the
-    key was deleted.
+    Initially, the keys 0 to 4 have the value 0.
+
+    Attributes:
+        bytes_max: The maximum snapshot size in bytes, at most 65535. It must be the same on all
+            nodes, because they must reject the same commands.
+        changed: None, or a callback `changed(key, value)` for each key whose value changes. `value`
+            is None if the key was deleted.
+        values: The contents, as a dict.
     """
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self.bytes_max = bytes_max
         self.changed = None
         self.values = {}
-        self._size = 0  # bytes of the snapshot
+        self._size = 0  # the size of the snapshot in bytes; never above `bytes_max`
         self._digest = 0
         for key in range(_FIRST_KEYS):
             self._put(_packed(key), key, None, 0)
 
     def get(self, key: "Key") -> "Value | None":
-        """The int or string at `key`, None if it is empty. Raises ValueError if there can be no
-        such key."""
+        """Return the value of `key`, or None if it is missing.
+
+        Raises:
+            ValueError: `key` is not a valid key.
+        """
         check_key(key)
         return self.values.get(key)
 
     def keys(self) -> "list[Key]":
-        """All keys in ascending order, numbers first."""
+        """Return all keys in ascending order, integers first."""
         numbers: list[Key] = sorted([key for key in self.values if type(key) is int])
         return numbers + sorted([key for key in self.values if type(key) is not int])
 
     def check(self, command: bytes) -> int:
-        """COMMITTED if `command` (bytes) is well formed, else BAD_COMMAND.
+        """Return COMMITTED if `command` is well formed, otherwise BAD_COMMAND.
 
-        Only `apply` can tell whether there is space, and whether values match.
+        Failures that depend on the state, such as FULL and MISMATCH, are detected only by `apply`.
         """
         return BAD_COMMAND if parse(command) is None else COMMITTED
 
     def apply(self, command: bytes) -> int:
-        """Apply one committed command; return COMMITTED or the reason why it changed nothing."""
+        """Apply a committed command.
+
+        Returns:
+            COMMITTED, or the reason why nothing changed: BAD_COMMAND, MISMATCH, NOT_AN_INTEGER,
+                OVERFLOW or FULL.
+        """
         parts = parse(command)
         if parts is None:
             return BAD_COMMAND
@@ -230,7 +258,7 @@ class KeyValueStore:
         if size > self.bytes_max:
             return FULL
         self._size = size
-        # A sum, so that a change takes the same time in a full store.
+        # The digest is a sum of per-key checksums, so an update takes constant time.
         self._digest = self._digest + crc32(after) - crc32(before) & _DIGEST_MAX
         if value is None:
             del self.values[key]
@@ -241,7 +269,7 @@ class KeyValueStore:
         return COMMITTED
 
     def snapshot(self) -> bytes:
-        """The whole state as bytes. Equal states give equal bytes."""
+        """Serialize the store. Equal states give equal bytes."""
         chunks = []
         for key in self.keys():
             chunks.append(_packed(key))
@@ -249,12 +277,13 @@ class KeyValueStore:
         return b"".join(chunks)
 
     def restore(self, data: bytes) -> None:
-        """Take over a snapshot (bytes).
+        """Replace the contents with a snapshot, and call `changed` for each difference.
 
-        Raises ValueError, and changes nothing, if it is damaged or too large.
+        Raises:
+            ValueError: `data` is malformed or exceeds `bytes_max`. The store is unchanged.
         """
         if len(data) > self.bytes_max:
-            text = "a snapshot of %d bytes, and the store has space for %d"
+            text = "the snapshot has %d bytes, but the store has space for %d"
             raise ValueError(text % (len(data), self.bytes_max))
         values = {}
         digest = at = 0
@@ -263,10 +292,10 @@ class KeyValueStore:
             begin = at
             key, at = _read(data, at)
             value, at = _read(data, at)
-            # In ascending order, so that no key comes twice.
+            # Keys must be strictly ascending, which also rules out duplicates.
             order = isinstance(key, str), key
             if key is None or value is None or order <= last:
-                raise ValueError("not the snapshot of a store: wrong at byte %d" % begin)
+                raise ValueError("invalid store snapshot at byte %d" % begin)
             last = order
             values[key] = value
             digest = digest + crc32(data[begin:at]) & _DIGEST_MAX
@@ -278,5 +307,5 @@ class KeyValueStore:
                     self.changed(key, self.values.get(key))
 
     def digest(self) -> int:
-        """30 bits over the whole state: equal nodes have equal ones."""
+        """Return a 30-bit hash of the contents. Equal states have equal digests."""
         return self._digest

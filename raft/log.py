@@ -1,9 +1,4 @@
-"""The replicated log: (term, kind, data) tuples at base_index + 1..last_index.
-
-Entries up to `base_index` are in a snapshot (§7); `base_term` is the term of that entry, for the
-consistency check of the one behind it. Before the first entry, both are 0. Entries up to
-`durable_index` are on flash. `size` is the bytes of all data in the log.
-"""
+"""The in-memory Raft log."""
 
 from raftnow.raft.message import COUNTER_LIMIT
 
@@ -13,29 +8,40 @@ if TYPE_CHECKING:
 
 
 class Log:
-    """Entries in memory. A wrong index is a bug of ours: assertions check them.
+    """The (term, kind, data) entries at indexes `base_index + 1` to `last_index`.
 
-    Invariants: `base_index <= durable_index <= last_index`; terms never fall from one entry to the
-    next, beginning with `base_term`.
+    Passing an invalid index is a programming error, which assertions catch.
+
+    Invariants: `base_index <= durable_index <= last_index`, and terms never decrease along the log,
+    starting from `base_term`.
+
+    Attributes:
+        base_index: The last index that was compacted into a snapshot (§7), or 0.
+        base_term: The term at `base_index`, or 0. It is kept for the consistency check of the next
+            entry.
+        last_index: The index of the last entry, or `base_index` if the log is empty.
+        durable_index: The last index that is on stable storage.
+        size: The total size of the entries' data, in bytes.
     """
 
     def __init__(self) -> None:
         self._entries: list[Entry] = []
         self.base_index = 0
         self.base_term = 0
-        self.last_index = 0  # no property: every frame asks for it several times
+        self.last_index = 0  # not a property, for speed: it is read several times per frame
         self.durable_index = 0
         self.size = 0
 
     @property
     def last_term(self) -> int:
+        """The term of the last entry, or `base_term` if the log is empty."""
         if not self._entries:
             return self.base_term
         term, _, _ = self._entries[-1]
         return term
 
     def term_at(self, index: int) -> int | None:
-        """Term of the entry at `index`; None if it is not there, or in the snapshot."""
+        """Return the term at `index`, or None if that is below `base_index` or past the end."""
         if index == self.base_index:
             return self.base_term
         if not self.base_index < index <= self.last_index:
@@ -44,16 +50,16 @@ class Log:
         return term
 
     def entry(self, index: int) -> "Entry":
-        """The entry at `index`, where `base_index < index <= last_index`."""
+        """Return the entry at `index`. Requires `base_index < index <= last_index`."""
         assert index > self.base_index
         return self._entries[index - self.base_index - 1]
 
     def is_exhausted(self) -> bool:
-        """True if all 2**30 indexes are used: people have to start a new cluster from a backup."""
+        """Return True if all 2**30 indexes are used. The cluster must be recreated from a backup."""
         return self.last_index + 1 >= COUNTER_LIMIT
 
     def append(self, entry: "Entry") -> int:
-        """Append one (term, kind, data); return its index."""
+        """Append an entry, and return its index."""
         _, _, data = entry
         self._entries.append(entry)
         self.size += len(data)
@@ -61,11 +67,11 @@ class Log:
         return self.last_index
 
     def saved(self) -> None:
-        """All entries are durable now."""
+        """Mark all entries as durable."""
         self.durable_index = self.last_index
 
     def truncate(self, index: int) -> None:
-        """Forget the entries from `index` on."""
+        """Delete the entries from `index` on."""
         assert index > self.base_index
         while self.last_index >= index:
             _, _, data = self._entries.pop()
@@ -74,7 +80,7 @@ class Log:
         self.durable_index = min(self.durable_index, index - 1)
 
     def compact(self, index: int) -> None:
-        """Forget the entries up to `index`: a snapshot holds what they did (§7)."""
+        """Discard the entries up to and including `index`, which a snapshot covers (§7)."""
         term = self.term_at(index)
         assert term is not None
         for _, _, data in self._entries[: index - self.base_index]:
@@ -85,24 +91,24 @@ class Log:
         self.durable_index = max(self.durable_index, index)
 
     def restart(self, index: int, term: int) -> None:
-        """Go on, without entries, behind a snapshot that ends at `index` with an entry of `term`
-        (§7)."""
+        """Discard all entries, and continue after a snapshot that ends at `index` in `term` (§7)."""
         self._entries = []
         self.size = 0
         self.base_index = self.last_index = self.durable_index = index
         self.base_term = term
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """True if a log with this last entry is at least as up to date as ours (§5.4.1)."""
+        """Return True if a log with this last entry is at least as up to date as ours (§5.4.1)."""
         if last_term != self.last_term:
             return last_term > self.last_term
         return last_index >= self.last_index
 
     def find_conflict_by_term(self, index: int, term: int) -> int:
-        """The highest index <= `index` whose term is <= `term`: up to there two logs may be equal.
+        """Return the highest index <= `index` whose term is <= `term`.
 
-        Both sides of a retransmission use it, so each round trip skips whole terms (§5.3, last
-        paragraph). A result below `base_index` means that only the snapshot can help.
+        Another log with an entry of `term` at `index` can match ours at most up to there. Leader
+        and follower both use this for log backtracking, so each round trip skips entire terms
+        (§5.3, last paragraph). A result below `base_index` means that a snapshot must be sent.
         """
         index = min(index, self.last_index)
         while index >= self.base_index and self.term_at(index) > term:

@@ -1,9 +1,9 @@
-"""How long each member has been silent, or each learner caught up, across changes of leader.
+"""Per-member timers that survive leader changes: time silent, and time caught up.
 
 These timers decide when a voter is replaced and when a learner is promoted. They run for minutes,
-and a leader may stay for only seconds. So while any timer runs, the leader broadcasts them all, and
-the next leader continues from the last report that it received. Time without a leader is not
-counted. Safety does not depend on any of this: it only decides when a change is proposed.
+but a leader may last only seconds. So while any timer runs, the leader broadcasts them all, and the
+next leader continues from the last report that it received. Time without a leader is not counted.
+Safety does not depend on the timers: they only decide when a change is proposed.
 
     report   for each running timer: identity u32, kind u8, elapsed ms u32
 """
@@ -28,27 +28,32 @@ class Report:
     """The last report that this node has sent or received."""
 
     def __init__(self) -> None:
-        self.data = b""
+        self.data = b""  # the encoded timers
         self.at_ms = 0  # when it was sent or received
         self.due_ms = 0  # leader: when to send the next one
 
 
 def silence_ms(raft: "Raft", peer: int) -> int:
-    """Leader: for how long follower `peer` (identity) has answered neither us nor, if it has never
-    answered us, the leaders before us."""
+    """Return how long the follower with identity `peer` has been silent. Leader only.
+
+    Until it has acked this leader, its silence under earlier leaders is included.
+    """
     follower = raft.followers[peer]
     inherited_ms = 0 if follower.acked_seq else follower.inherited_silence_ms
     return raft.now_ms - follower.last_contact_ms + inherited_ms
 
 
 def is_silent_for(raft: "Raft", peer: int, duration_ms: int) -> bool:
-    """Leader: True if follower `peer` (identity) has been silent for `duration_ms`, and has had the
-    time to answer us: perhaps only the previous leader could not reach it."""
+    """Return True if the follower with identity `peer` has been silent for `duration_ms`.
+
+    Leader only. The follower first gets one election timeout to ack this leader, because it may
+    have been unreachable only from the previous one.
+    """
     return not raft.is_recently_active(peer) and silence_ms(raft, peer) >= duration_ms
 
 
 def report_if_due(raft: "Raft") -> None:
-    """Leader: broadcast the running timers, once every `quorum_ms`."""
+    """Broadcast the running timers, once every `quorum_ms`. Leader only."""
     report = raft.timer_report
     if raft.now_ms < report.due_ms:
         return
@@ -71,18 +76,18 @@ def _record(peer: int, kind: int, elapsed_ms: int) -> bytes:
 
 
 def on_report(raft: "Raft", message: "Message") -> None:
-    """Keep the report of this term's leader, in case we are the next one."""
+    """Store the current leader's report, in case this node becomes the next leader."""
     if message.term == raft.term and message.src == raft.leader:
         raft.timer_report.data = message.data
         raft.timer_report.at_ms = raft.now_ms
 
 
 def inherit(raft: "RaftState") -> None:
-    """We have just become the leader: continue the timers of the last report."""
+    """Resume the timers from the last report, on becoming leader."""
     report = raft.timer_report
-    report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has left
+    report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has been sent
     if raft.leader_contact_ms - report.at_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms:
-        return  # heartbeats went on without reports, so all timers had stopped
+        return  # heartbeats continued without reports, so all timers had stopped
     for at in range(0, len(report.data) - _RECORD_SIZE + 1, _RECORD_SIZE):
         peer, kind, elapsed_ms = unpack_from("<IBI", report.data, at)
         if peer not in raft.followers:

@@ -1,17 +1,18 @@
-"""Who belongs to the cluster (thesis 4). A member is (id, incarnation), a voter or a learner.
+"""Cluster membership (thesis 4). A member is a pair (id, incarnation), and a voter or a learner.
 
-    configuration   id u8, role u8 (0 removed, 1 learner, 2 voter), incarnation u16, chip u32 (0 if
-                    not known); for each id that was ever used, ids ascending
+    configuration   for each id ever used, in ascending order: id u8, role u8 (0 removed,
+                    1 learner, 2 voter), incarnation u16, chip u32 (0 if unknown)
 
-A configuration is an entry of the log, and counts from the moment it is there, committed or not
-(thesis 4.1). One voter changes at a time: then each majority of the old voters shares a member with
-each majority of the new ones. A leader begins a change only after it has committed an entry of its
-own term (Ongaro 2015). Else two leaders could each change the same old configuration, to new ones
-without a common member.
+A configuration is a log entry, and takes effect as soon as it is appended, committed or not (thesis
+4.1). Only one voter changes at a time, so every majority of the old voters overlaps every majority
+of the new ones. A leader starts a change only after it has committed an entry of its own term
+(Ongaro 2015). Otherwise two leaders could change the same configuration into two new ones with
+disjoint majorities.
 
-A node whose flash was erased has forgotten its votes. It joins as a new member, with the same id
-and the next incarnation. So the configuration keeps the highest incarnation that each id ever had,
-also of removed nodes, and the chip that it was given to: a second node with that id is noticed.
+A node whose flash was erased has forgotten its votes. It rejoins as a new member, with the same id
+and the next incarnation. So the configuration records the highest incarnation of every id,
+including removed ones. It also records the chip that received that incarnation, so that a duplicate
+id is detected.
 """
 
 from struct import pack_into, unpack_from
@@ -38,26 +39,33 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Member
     from raftnow.raft.state import RaftState
 
-# Positions in a member.
+# Indexes into a Member tuple.
 _ID = const(0)
 _INCARNATION = const(1)
 _ROLE = const(2)
 
 _SIZE = const(8)
 _INCARNATION_MAX = const(0xFFFF)
-MEMBERS_MAX = const(22)  # ids ever used: more do not fit into one entry
-VOTERS_MAX = const(7)  # seven survive the loss of three, and each one more would slow down writes
+MEMBERS_MAX = const(22)  # ids ever used; more do not fit into one entry
+VOTERS_MAX = const(7)  # seven tolerate three failures; each additional voter slows down writes
 
 
 class ChangePending(Exception):
-    """Another change is under way, or this leader has not committed an entry of its term yet."""
+    """A change or leadership transfer is in progress, or no entry of this term is committed yet."""
 
 
 class Configuration:
-    """Immutable. `members`: (id, incarnation, role, chip), ids ascending; `identities`: of all
-    these, in that order; `voters`, `learners`: identities; `majority`: how many voters make one.
+    """An immutable cluster configuration.
 
     Invariant: each id occurs once, so `voters` and `learners` are disjoint.
+
+    Attributes:
+        members: (id, incarnation, role, chip) tuples in ascending id order, including removed
+            members. A member's position here is its slot, and its bit in an ack mask.
+        identities: The identity of each of `members`, in the same order.
+        voters: The identities of the voters.
+        learners: The identities of the learners.
+        majority: The number of voters that form a quorum.
     """
 
     def __init__(self, members: "Iterable[Member]" = ()) -> None:
@@ -71,36 +79,35 @@ class Configuration:
         return tuple([identity(m[_ID], m[_INCARNATION]) for m in self.members if m[_ROLE] == role])
 
     def contains(self, peer: int) -> bool:
-        """True if identity `peer` is a voter or a learner."""
+        """Return True if identity `peer` is a voter or a learner."""
         return peer in self.voters or peer in self.learners
 
     def slot(self, peer: int) -> int | None:
-        """The slot of identity `peer` in `members`; None if it is neither voter nor learner."""
+        """Return the position of identity `peer` in `members`, or None unless `contains(peer)`."""
         return self.identities.index(peer) if self.contains(peer) else None
 
     def find(self, member: int) -> tuple[int, int, int]:
-        """(incarnation, role, chip) that id `member` had last; (0, REMOVED, 0) if it was never
-        used."""
-        for found, incarnation, role, chip in self.members:
-            if found == member:
+        """Return (incarnation, role, chip) for id `member`, or (0, REMOVED, 0) if it is unused."""
+        for node_id, incarnation, role, chip in self.members:
+            if node_id == member:
                 return incarnation, role, chip
         return 0, REMOVED, 0
 
     def changed(self, member: int, incarnation: int, role: int, chip: int) -> "Configuration":
-        """A Configuration with one member changed or added."""
+        """Return a copy in which the member with id `member` is replaced or added."""
         others = [m for m in self.members if m[_ID] != member]
         others.append((member, incarnation, role, chip))
         return Configuration(others)
 
     def with_chips(self, chips: dict[int, int]) -> "Configuration":
-        """A Configuration with the chips that were not known: {id: chip}."""
+        """Return a copy in which unknown chip ids are filled in from `chips`, keyed by node id."""
         members = []
         for member, incarnation, role, chip in self.members:
             members.append((member, incarnation, role, chip or chips.get(member, 0)))
         return Configuration(members)
 
     def encode(self) -> bytes:
-        """The data of a CONFIGURATION entry."""
+        """Return the data of a CONFIGURATION entry."""
         data = bytearray(_SIZE * len(self.members))
         for i, (member, incarnation, role, chip) in enumerate(self.members):
             pack_into("<BBHI", data, _SIZE * i, member, role, incarnation, chip)
@@ -108,7 +115,11 @@ class Configuration:
 
 
 def decode(data: bytes) -> Configuration:
-    """The Configuration in `data`, as `encode` makes it. Raises ValueError if there is none."""
+    """Decode the data of a CONFIGURATION entry.
+
+    Raises:
+        ValueError: `data` is malformed.
+    """
     members = []
     before = NOBODY
     for at in range(0, len(data) - _SIZE + 1, _SIZE):
@@ -118,12 +129,12 @@ def decode(data: bytes) -> Configuration:
         members.append((member, incarnation, role, chip))
         before = member
     if len(members) * _SIZE != len(data):
-        raise ValueError("not a configuration: wrong at member %d" % (len(members) + 1))
+        raise ValueError("invalid configuration at member %d" % (len(members) + 1))
     return Configuration(members)
 
 
 def is_configuration(data: bytes) -> bool:
-    """True if `decode` takes `data`."""
+    """Return True if `data` is a valid encoded configuration."""
     try:
         decode(data)
     except ValueError:
@@ -132,8 +143,13 @@ def is_configuration(data: bytes) -> bool:
 
 
 def find_newest(raft: "RaftState", index: int) -> tuple[int, Configuration]:
-    """(index, Configuration) of the newest one at or below `index`: in the log, else the one that
-    the snapshot holds, else the first one."""
+    """Find the configuration in effect at log index `index`.
+
+    Returns:
+        The index and configuration of the newest CONFIGURATION entry at or below `index`. If there
+        is none after the snapshot, those of the snapshot, which is the initial configuration at
+        index 0 until a snapshot is taken.
+    """
     log = raft.log
     while index > raft.snapshot.index:
         _, kind, data = log.entry(index)
@@ -145,8 +161,12 @@ def find_newest(raft: "RaftState", index: int) -> tuple[int, Configuration]:
 
 
 def may_campaign(raft: "Raft") -> bool:
-    """True if this node is a voter, or was one until a removal that is not committed yet: it may
-    hold entries that the others lack (thesis 4.2.2). False if terms or indexes are used up."""
+    """Return True if this node may start an election.
+
+    It must be a voter, or a former voter whose removal is not committed yet: such a node may hold
+    entries that the others lack (thesis 4.2.2). No node campaigns once terms or indexes are
+    exhausted.
+    """
     if raft.term + 1 >= COUNTER_LIMIT or raft.log.is_exhausted():
         return False
     if raft.identity in raft.configuration.voters:
@@ -158,40 +178,55 @@ def may_campaign(raft: "Raft") -> bool:
 
 
 def count(raft: "Raft", identities: list[int]) -> int:
-    """How many of `identities` are voters, each once."""
+    """Return the number of distinct voters among `identities`."""
     voters = raft.configuration.voters
     return sum([1 for voter in voters if voter in identities])
 
 
 def is_settled(raft: "Raft") -> bool:
-    """True if the configuration is committed, and so is an entry of this term. On a node that
-    still catches up, the newest committed configuration may be an old one."""
+    """Return True if both the newest configuration and an entry of this term are committed.
+
+    Without the second condition, a node that is catching up could mistake an old configuration for
+    the current one.
+    """
     index = raft.commit_index
     return index >= raft.configuration_index and raft.log.term_at(index) == raft.term
 
 
 def may_change(raft: "Raft") -> bool:
-    """True if a change can begin: no other is under way, and an entry of this term is committed."""
+    """Return True if the leader may start a membership change (thesis 4.1, Ongaro 2015)."""
     return raft.transfer_to == NOBODY and not raft.log.is_exhausted() and is_settled(raft)
 
 
 def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) -> int:
-    """Leader: append the configuration with one member changed; return its index.
+    """Append a configuration in which one member is changed or added. Leader only.
 
-    Raises ChangePending. Raises ValueError, with a sentence for people, if there can be no such
-    member, or if fewer voters than a majority could be reached after the change: then nothing would
-    be committed any more.
+    Args:
+        raft: The leader.
+        member: The member's id.
+        incarnation: Its incarnation.
+        role: VOTER, LEARNER or REMOVED.
+        chip: Its 30-bit chip id, or 0 if that is unknown.
+
+    Returns:
+        The log index of the new configuration.
+
+    Raises:
+        ChangePending: `may_change` is False. Retry later.
+        ValueError: The change exceeds a limit, affects more than one voter, or would leave no
+            reachable majority, so that nothing could be committed. The message is suitable for end
+            users.
     """
     assert raft.role == LEADER
     if not NOBODY < member < FIRST_CLIENT_ID:
         raise ValueError("nodes have the ids 1 to %d, not %d" % (FIRST_CLIENT_ID - 1, member))
     if incarnation > _INCARNATION_MAX:
-        raise ValueError("node %d was let in too often: give it another id" % member)
+        raise ValueError("node %d has rejoined too often: give it another id" % member)
     if not may_change(raft):
         raise ChangePending()
     new = raft.configuration.changed(member, incarnation, role, chip)
     if len(new.members) > MEMBERS_MAX:
-        raise ValueError("a cluster has at most %d ids, those of removed nodes too" % MEMBERS_MAX)
+        raise ValueError("a cluster has at most %d ids, including removed nodes" % MEMBERS_MAX)
     added = [v for v in new.voters if v not in raft.configuration.voters]
     removed = [v for v in raft.configuration.voters if v not in new.voters]
     if len(added) + len(removed) > 1:
@@ -201,7 +236,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
     if len(reachable) < new.majority:
         raise ValueError(
-            "of the %d voters that there would be only %d are reachable"
+            "the change would leave %d voters, of which only %d are reachable"
             % (len(new.voters), len(reachable))
         )
     raft.schedule_send(0)
@@ -209,30 +244,41 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
 
 
 def _has_acked_recently(raft: "Raft", peer: int) -> bool:
-    """True if `peer` has recently answered this leader in its term."""
+    """Return True if identity `peer` has recently acked this leader in its current term."""
     return raft.is_recently_active(peer) and raft.followers[peer].acked_seq > 0
 
 
 def change_role(raft: "Raft", member: int, role: int) -> int:
-    """Leader: give `member` (id) another role, as a person asks. Raises as `change`, and ValueError
-    if it is no member or has that role already."""
+    """Change the role of the existing member with id `member`. Leader only.
+
+    Returns:
+        The log index of the new configuration.
+
+    Raises:
+        ChangePending: As for `change`.
+        ValueError: As for `change`, or the node is not a member or already has that role.
+    """
     incarnation, present, chip = raft.configuration.find(member)
     if present == REMOVED or present == role:
         raise ValueError("node %d is not a member, or already has that role" % member)
     return change(raft, member, incarnation, role, chip)
 
 
-# What a leader changes by itself.
+# Automatic membership changes.
 
 
 def adjust_voters(raft: "Raft") -> None:
-    """Leader, with each heartbeat: bring the voters to their planned number, one change at a time.
+    """Move the number of voters towards `planned_voters`, one change at a time.
 
-    While there are too few voters, a learner that has kept up for `promote_ms` becomes one. If
-    their number is odd, that waits for two such learners: an even number survives no more losses
-    than the odd one before it. A voter that was silent for `remove_ms` is removed if a learner is
-    ready. An even number of voters is made odd as soon as a learner is ready, even beyond the plan.
-    Both timers continue across changes of leader (raft.member_timers).
+    The leader calls this with each heartbeat. A learner is ready once it has been caught up for
+    `promote_ms`. The first rule that applies is used:
+
+    - If a learner is ready, remove a voter that has been silent for `remove_ms`.
+    - If the number of voters is even, promote a ready learner, even beyond `planned_voters`.
+    - If it is odd and below `planned_voters`, promote one only if two are ready: an even number
+      tolerates no more failures than the odd number below it.
+
+    Both timers survive leader changes (`raft.member_timers`).
     """
     configuration = raft.configuration
     if not configuration.learners or not may_change(raft):
@@ -264,4 +310,4 @@ def _try_change_role(raft: "Raft", peer: int, role: int) -> None:
     try:
         change_role(raft, peer & 0xFF, role)
     except ValueError:
-        pass  # too few voters are heard now; the next heartbeat tries again
+        pass  # too few voters are reachable; the next heartbeat retries

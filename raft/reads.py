@@ -1,13 +1,13 @@
-"""Linearizable reads (§8; thesis 6.4): a node reads a state that is no older than the question.
+"""Linearizable reads with a read index or the leader lease (§8; thesis 6.4).
 
-The leader notes an index. Then it sends an AppendEntries, and waits for a majority's acks: they
-show that it still leads. A node that has applied so far may answer the read. A follower asks the
-leader for such an index.
+The leader records a read index, then confirms its leadership: a majority must ack a later
+AppendEntries. Any node that has applied the read index may then serve the read. A follower requests
+the index from the leader.
 
-The index is the highest that the leader has sent to anybody, not its commit index: a follower may
-have told a client of an entry that this leader does not yet know to be committed (docs/protocol.md,
-read index). With a lease the leader need not wait: a majority has promised to elect nobody (leader
-lease rule).
+Unlike in the thesis, the read index is the highest index that the leader has sent, not its commit
+index. With overheard commit, a follower may have reported an entry to a client before the leader
+knows that it is committed (docs/protocol.md, "Read index"). A leader that holds the lease may skip
+the confirmation, because no other leader can have been elected (leader lease rule).
 """
 
 from raftnow.raft import acks
@@ -27,6 +27,8 @@ RESEND_MS = const(100)
 
 
 class _Read:
+    """A pending read: a local one, or on the leader a follower's request for a read index."""
+
     def __init__(
         self,
         requester: "Requester | None",
@@ -35,23 +37,24 @@ class _Read:
         deadline_ms: int,
         key: object = None,
     ) -> None:
-        # (src, incarnation, epoch, request) of a node, None: this one asks.
+        # The follower's (id, incarnation, epoch, request number), or None for a local read.
         self.requester = requester
         self.level = level
         self.done = done
         self.deadline_ms = deadline_ms
         self.key = key
-        self.index: int | None = None  # a node that has applied so far may answer, once known
-        self.term = 0  # in which a leader has noted an index for it
-        # At the leader: that index, and the AppendEntries after which a majority must answer.
+        self.index: int | None = None  # the confirmed read index, or None until it is known
+        self.term = 0  # the term in which a leader recorded the index
+        # On the leader: the unconfirmed read index, and the sequence number after which a majority
+        # must ack an AppendEntries.
         self.noted_index = self.after_seq = 0
-        # At a follower: which leader it has asked, and when to ask again.
+        # On a follower: the leader that was asked, the request number, and when to retry.
         self.leader = codes.NOBODY
         self.request = self.resend_at_ms = 0
 
 
 class ReadQueue:
-    """The reads that one node has under way, CAPACITY at most."""
+    """The pending reads of one node, at most CAPACITY."""
 
     def __init__(self, raft: "Raft") -> None:
         self.raft = raft
@@ -61,14 +64,18 @@ class ReadQueue:
     def begin(
         self, done: "Callable[[int], object]", level: int = codes.LINEARIZABLE, key: object = None
     ) -> None:
-        """`done(code)` is called once. COMMITTED: read the state machine now, within that call.
-        NO_LEADER: no leader has confirmed it in `settings.proposal_ms`. BUSY: too many reads wait.
+        """Start a linearizable read.
 
-        LINEARIZABLE and LEASE promise the same: the state has all that was acknowledged to anybody
-        before this call. LEASE is faster, and relies on clocks that drift apart by at most
-        `settings.drift_percent`.
+        The read observes every write that was acknowledged to any client before this call.
 
-        A read with the same `key` as one that waits is dropped.
+        Args:
+            done: Called once with a result code. COMMITTED: read the state machine now, inside the
+                callback. NO_LEADER: the read did not complete within `settings.proposal_ms`. BUSY:
+                too many reads are pending.
+            level: LINEARIZABLE or LEASE. LEASE is faster, but assumes that clock rates differ by at
+                most `settings.drift_percent`.
+            key: An optional deduplication token. If a pending read has the same one, this read is
+                dropped and `done` is never called.
         """
         if key is not None and any(read.key == key for read in self._reads):
             return
@@ -80,7 +87,7 @@ class ReadQueue:
         self.tick()
 
     def on_read(self, message: "Message") -> None:
-        """A follower asks us for an index. If there is no space, it is ignored, and asks again."""
+        """Handle a follower's Read. If the queue is full it is dropped, and the follower retries."""
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
             return
@@ -92,7 +99,7 @@ class ReadQueue:
         self.tick()
 
     def on_read_index(self, message: "Message") -> None:
-        """The leader's answer."""
+        """Handle the leader's ReadIndex response."""
         for read in self._reads:
             is_asked = read.request == message.request and read.leader == message.src
             is_for_us = message.dst_epoch == self.raft.epoch and self.raft.is_addressee(message)
@@ -102,24 +109,25 @@ class ReadQueue:
         self.tick()
 
     def tick(self) -> None:
-        """Do what is due at `raft.now_ms`. Also call this after entries were applied."""
+        """Advance all pending reads. Call this periodically, and after applying entries."""
         if self._reads:
             self._advance_all()
 
     def _advance_all(self) -> None:
-        # Not in `tick`: a function with a comprehension always allocates memory.
+        # Separate from `tick`, because a function that contains a comprehension allocates on every
+        # call.
         self._reads = [read for read in self._reads if not self._advance(read)]
 
     def _advance(self, read: _Read) -> bool:
-        """Do the next step of `read`; True if it has ended."""
+        """Advance one read, and return True if it is finished."""
         raft = self.raft
         if read.index is not None and read.term < raft.term and read.index > raft.applied_index:
-            read.index = None  # a new leader's log may be shorter: ask again
+            read.index = None  # a new leader's log may be shorter, so request a new index
         if read.index is None:
             if raft.role == codes.LEADER:
                 self._confirm(read)
             elif read.requester is not None:
-                return True  # we lead no more: the follower asks the next leader
+                return True  # we are no longer the leader; the follower will ask the next one
             elif raft.leader != codes.NOBODY:
                 self._ask_leader(read)
         if read.index is not None:
@@ -127,7 +135,7 @@ class ReadQueue:
                 self._answer(read.requester, read.index)
                 return True
             if raft.applied_index >= read.index:
-                assert read.done is not None  # only the reads of other nodes have none
+                assert read.done is not None  # None only for a follower's request
                 read.done(codes.COMMITTED)
                 return True
         if raft.now_ms < read.deadline_ms:
@@ -137,35 +145,36 @@ class ReadQueue:
         return True
 
     def _confirm(self, read: _Read) -> None:
-        """Leader: note an index, and wait for proof that we still lead."""
+        """Record the read index, and release it once leadership is confirmed. Leader only."""
         raft = self.raft
         if read.term != raft.term:
             read.term = raft.term
-            # A new leader's `sent_index` is the end of its log: to apply that, it must first commit
-            # an entry of its own term (thesis 6.4, step 1). A leader that is the only voter may
-            # have committed entries that it has not sent yet.
+            # A new leader's `sent_index` is the end of its log. To apply that far, it must first
+            # commit an entry of its own term (thesis 6.4, step 1). A sole voter may have committed
+            # entries that it has not sent yet.
             read.noted_index = max(raft.sent_index, raft.commit_index)
             read.after_seq = raft.append_seq
             if read.level == codes.LEASE and raft.has_lease():
                 read.index = read.noted_index
                 return
             if raft.now_ms >= raft.throttled_until_ms:
-                acks.request_confirmation(raft)  # else wait for the acks of heartbeats
+                acks.request_confirmation(raft)  # if throttled, rely on heartbeat acks
         if acks.is_confirmed(raft, read.after_seq):
             read.index = read.noted_index
 
     def _ask_leader(self, read: _Read) -> None:
         raft = self.raft
         if raft.now_ms < raft.throttled_until_ms:
-            return  # our share of the channel is used up
+            return  # the airtime budget is exhausted
         if read.leader != raft.leader:
-            # A repeat has the same number, as the answer may be on its way.
+            # Only a new leader gets a new request number. A retry keeps it, because the response
+            # may be in flight.
             self._request += 1
             read.request = self._request
             read.leader = raft.leader
             read.resend_at_ms = raft.now_ms + RESEND_MS
         elif raft.now_ms >= read.resend_at_ms:
-            # Many reads that wait send no more repeats than one.
+            # Scale the interval, so that the total retry rate is independent of the queue length.
             read.resend_at_ms = raft.now_ms + RESEND_MS * len(self._reads)
         else:
             return

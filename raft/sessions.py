@@ -1,26 +1,25 @@
-"""Client sessions: a command is applied exactly once, however often it comes (thesis 6.3).
+"""Client sessions, which give commands exactly-once semantics (thesis 6.3), and cluster metadata.
 
-    open       client: src u8, incarnation u16, epoch u32
-    commands   session u32, sequence u32, waiting u8, [fence], then for each: length u8, command of
-               the state machine
-    fence      field u8, value u32; present if `waiting` has 0x80 set
-    metadata   the cluster metadata: five fields, u32 each, 0 at first
-    data       metadata, then for each session, the longest open first: id u32, client, oldest u32,
-               used u32, count u8, then for each result that is kept: slot u8, result u8, index
-               u32
+    open       client name: src u8, incarnation u16, epoch u32
+    commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
+    fence      field u8, value u32; present if bit 0x80 of `waiting` is set
+    metadata   five fields of u32, initially 0
+    snapshot   metadata, then per session, oldest first: id u32, client name, oldest u32, used u32,
+               count u8, then per cached result: slot u8, result u8, index u32
 
-A session is opened by an entry of the log, and its id is that entry's index. So ids are never used
-again, and a command of a closed session is never taken for one of a newer session. A client numbers
-its commands from 1 on, and has at most WINDOW of them under way. Several commands can share an
-entry; their numbers are in a row. The client still waits for results from number `sequence` -
-`waiting` on. The table keeps these results: a repeat is answered from it, and not applied again.
+A log entry opens a session, and that entry's index is the session id. So ids are never reused, and
+a command of an evicted session cannot be mistaken for one of a newer session. A client numbers its
+commands from 1, and has at most WINDOW of them outstanding. Commands with consecutive sequence
+numbers can share an entry. The client still awaits the results from number `sequence - waiting` on.
+The session table caches those results, and answers a duplicate from the cache without applying it
+again.
 
 A fence makes the commands of its entry conditional: they are applied only if that field of the
 cluster metadata has that value at this point of the log. Otherwise their result is FENCED.
 
-The table is a part of the replicated state, and of snapshots. When it is full, a new session takes
-the place of the one that was used least recently. All that follows from the log alone, and so do
-the cluster `metadata`. The core gives its fields no meaning.
+The session table is part of the replicated state, and of snapshots. When it is full, a new session
+evicts the least recently used one. Both the table and the cluster metadata are determined by the
+log alone. The core does not interpret the metadata's fields.
 """
 
 from struct import pack, pack_into, unpack, unpack_from
@@ -51,18 +50,18 @@ _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
 _RESULT = const(5)
 _METADATA_SIZE = const(20)
-_RECORD = const(20)  # without the results
+_RECORD = const(20)  # bytes per session in a snapshot, excluding its results
 
 
 def client_name(src: int, incarnation: int, epoch: int) -> bytes:
-    """7 bytes that name a client: a node or a host, since its last start."""
+    """Return the 7-byte name that identifies a client (a node or a host) until it restarts."""
     name = bytearray(CLIENT_SIZE)
     pack_into("<BHI", name, 0, src, incarnation, epoch)
     return bytes(name)
 
 
 def metadata_entry(metadata: tuple[int, ...]) -> bytes:
-    """The data of an entry that replaces the cluster metadata."""
+    """Encode the data of a METADATA entry, which replaces all five fields."""
     return pack("<5I", *metadata)
 
 
@@ -80,7 +79,7 @@ def metadata_fence(field: int, value: int) -> bytes:
 
 
 def commands_offset(data: bytes) -> int:
-    """Offset of the first command in the data of a SESSION_COMMAND entry."""
+    """Return the offset of the first command in the data of a SESSION_COMMAND entry."""
     has_fence = len(data) >= HEAD_SIZE and data[HEAD_SIZE - 1] & _HAS_FENCE
     return HEAD_SIZE + _FENCE_SIZE if has_fence else HEAD_SIZE
 
@@ -88,8 +87,15 @@ def commands_offset(data: bytes) -> int:
 def commands_entry(
     session: int, sequence: int, waiting: int, *commands: bytes, fence: bytes = b""
 ) -> bytes:
-    """The data of an entry with `commands`, numbered from `sequence` on; `waiting`: 0..WINDOW -
-    1; `fence`: from `metadata_fence`, or empty."""
+    """Encode the data of a SESSION_COMMAND entry.
+
+    Args:
+        session: The session id.
+        sequence: The sequence number of the first command. The others follow consecutively.
+        waiting: The client still awaits results from `sequence - waiting` on. 0 to WINDOW - 1.
+        *commands: The encoded state machine commands.
+        fence: A result of `metadata_fence`, or empty.
+    """
     data = bytearray(HEAD_SIZE)
     pack_into("<IIB", data, 0, session, sequence, waiting | _HAS_FENCE if fence else waiting)
     data.extend(fence)
@@ -100,18 +106,22 @@ def commands_entry(
 
 
 class _Session:
-    """Invariants: `id <= used`; `oldest` never falls; `results` is a ring with the results of the
-    commands `oldest` to `oldest + WINDOW - 1`, in which code 0 means not applied yet."""
+    """One client's session, with its cached results.
+
+    Invariants: `id <= used`, and `oldest` never decreases. `results` is a ring buffer of (code u8,
+    index u32) for the commands `oldest` to `oldest + WINDOW - 1`, where code 0 means not applied
+    yet.
+    """
 
     def __init__(self, number: int, client: bytes) -> None:
         self.id = number
         self.client = client
-        self.oldest = 1  # results of lower numbers are forgotten
-        self.used = number  # index of its last entry
+        self.oldest = 1  # results of lower sequence numbers have been discarded
+        self.used = number  # the log index of its latest entry, for LRU eviction
         self.results = bytearray(_RESULT * WINDOW)
 
     def result(self, sequence: int) -> tuple[int, int]:
-        """(result, index) of a command; (0, 0): not applied yet; (INDETERMINATE, 0): forgotten."""
+        """Return a command's (result code, log index). See `Sessions.result`."""
         if sequence < self.oldest:
             return INDETERMINATE, 0
         at = sequence % WINDOW * _RESULT
@@ -128,17 +138,25 @@ class _Session:
 
 
 class Sessions:
-    """The table of sessions. It applies all entries to `state_machine`."""
+    """The session table, through which every committed entry reaches the state machine.
+
+    Attributes:
+        state_machine: The state machine that commands are applied to.
+        metadata: The five fields of the cluster metadata, as of the last applied entry.
+    """
 
     def __init__(self, state_machine: "StateMachine") -> None:
         self.state_machine = state_machine
-        self._open: list[_Session] = []  # the longest open first
+        self._open: list[_Session] = []  # in the order of opening; at most SESSIONS_MAX
         self.metadata: tuple[int, ...] = (0, 0, 0, 0, 0)
 
     def apply(self, index: int, kind: int, data: bytes) -> int | None:
-        """Apply the entry at `index`; return the result of its last command, None if it has none.
+        """Apply the committed entry at `index`.
 
-        A repeat returns the result of the first copy. NO_SESSION: the command was not applied.
+        Returns:
+            The result code of its last command, or of opening the session, or None for other kinds
+            of entry. A duplicate returns the cached result. NO_SESSION means that the session is
+            not open, and this copy was not applied.
         """
         if kind == COMMAND:
             return self.state_machine.apply(data)
@@ -177,21 +195,29 @@ class Sessions:
         return code
 
     def result(self, number: int, sequence: int) -> tuple[int, int]:
-        """(result, index) of command `sequence` in session `number`. (0, 0): not applied yet;
-        (INDETERMINATE, 0): forgotten, as the client no longer waits for it; (NO_SESSION, 0):
-        closed."""
+        """Look up the result of a command.
+
+        Args:
+            number: The session id.
+            sequence: The command's sequence number.
+
+        Returns:
+            (result code, log index) if the result is cached. (0, 0) if the command has not been
+            applied yet, (INDETERMINATE, 0) if the client no longer awaits the result and it was
+            discarded, and (NO_SESSION, 0) if the session is not open.
+        """
         session = self._find(number)
         return (NO_SESSION, 0) if session is None else session.result(sequence)
 
     def of_client(self, client: bytes) -> int:
-        """Id of the session that `client` (7 bytes) has open, 0 if none."""
+        """Return the id of the open session of `client` (see `client_name`), or 0 if it has none."""
         for session in self._open:
             if session.client == client:
                 return session.id
         return 0
 
     def ids(self) -> list[int]:
-        """The ids of the open sessions, the longest open first."""
+        """Return the ids of the open sessions, oldest first."""
         return [session.id for session in self._open]
 
     def _find(self, number: int) -> _Session | None:
@@ -205,7 +231,7 @@ class Sessions:
             return BAD_COMMAND
         for session in self._open:
             if session.client == client:
-                session.used = index  # it is open already
+                session.used = index  # already open
                 return COMMITTED
         if len(self._open) == SESSIONS_MAX:
             self._open.remove(min(self._open, key=lambda session: session.used))
@@ -213,7 +239,7 @@ class Sessions:
         return COMMITTED
 
     def snapshot(self) -> bytes:
-        """The table and the cluster metadata as bytes."""
+        """Serialize the cluster metadata and the session table."""
         parts = []
         for session in self._open:
             record = bytearray(_RECORD)
@@ -230,25 +256,32 @@ class Sessions:
         return metadata_entry(self.metadata) + b"".join(parts)
 
     def restore(self, data: bytes, state: bytes) -> None:
-        """Take over `data`, a table as `snapshot` makes it, and `state`, a snapshot of the state
-        machine. Raises ValueError, and changes nothing, if one of them is damaged."""
+        """Replace the session table, the cluster metadata and the state machine's state.
+
+        Args:
+            data: A result of `snapshot`.
+            state: The state machine's snapshot at the same index.
+
+        Raises:
+            ValueError: Either argument is malformed. Nothing is changed.
+        """
         if len(data) < _METADATA_SIZE:
-            raise ValueError("not a table of sessions: too short")
-        found = []
+            raise ValueError("invalid session table: too short")
+        sessions = []
         at = _METADATA_SIZE
         while at < len(data):
             end = at + _RECORD
             if end <= len(data):
                 end += data[end - 1] * (1 + _RESULT)
-            if end > len(data) or len(found) == SESSIONS_MAX:
-                raise ValueError("not a table of sessions: wrong at byte %d" % at)
+            if end > len(data) or len(sessions) == SESSIONS_MAX:
+                raise ValueError("invalid session table at byte %d" % at)
             session = _Session(unpack_from("<I", data, at)[0], bytes(data[at + 4 : at + 11]))
             session.oldest, session.used = unpack_from("<II", data, at + 11)
             for result in range(at + _RECORD, end, 1 + _RESULT):
                 offset = data[result] % WINDOW * _RESULT
                 session.results[offset : offset + _RESULT] = data[result + 1 : result + 1 + _RESULT]
-            found.append(session)
+            sessions.append(session)
             at = end
         self.state_machine.restore(state)
         self.metadata = unpack_from("<5I", data)
-        self._open = found
+        self._open = sessions

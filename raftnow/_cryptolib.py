@@ -1,7 +1,7 @@
-"""The part of MicroPython's `cryptolib` that `raft.auth` needs, for CPython.
+"""A CPython implementation of the subset of MicroPython's `cryptolib` that `raft.auth` uses.
 
-The AES is that of the package `cryptography`. Creating its cipher takes longer than encrypting a
-frame, so each key keeps one, and this file does the CBC chaining.
+AES comes from the `cryptography` package. Creating a cipher there is slower than encrypting a
+frame, so one ECB cipher is cached per key, and this module does the CBC chaining itself.
 """
 
 from functools import lru_cache
@@ -12,20 +12,29 @@ _BLOCK = 16
 
 @lru_cache(maxsize=256)
 def _blocks(key):
-    """(encrypt, decrypt) for single blocks, without chaining."""
+    """Return the ECB (encrypt, decrypt) functions for `key`."""
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
     cipher = Cipher(algorithms.AES(key), modes.ECB())
     return cipher.encryptor().update, cipher.decryptor().update
 
 
-def _xor(one, other):
-    mixed = int.from_bytes(one, "little") ^ int.from_bytes(other, "little")
-    return mixed.to_bytes(len(one), "little")
+def _xor(left, right):
+    mixed = int.from_bytes(left, "little") ^ int.from_bytes(right, "little")
+    return mixed.to_bytes(len(left), "little")
 
 
 class aes:  # noqa: N801  its name in MicroPython
-    """AES with `key`, in `mode` 1 (ECB) or 2 (CBC, with the 16 bytes `iv`). Raises ValueError."""
+    """An AES cipher with the interface of `cryptolib.aes`.
+
+    Args:
+        key: 16 or 32 bytes.
+        mode: 1 for ECB, or 2 for CBC.
+        iv: The 16-byte initialization vector for CBC.
+
+    Raises:
+        ValueError: An argument is invalid.
+    """
 
     def __init__(self, key, mode, iv: bytes | bytearray = bytes(_BLOCK)):
         if len(key) not in (16, 32) or mode not in (_ECB, _CBC) or len(iv) != _BLOCK:
@@ -35,9 +44,12 @@ class aes:  # noqa: N801  its name in MicroPython
         self._last = bytes(iv)
 
     def encrypt(self, data, out):
-        """Encrypt `data` into `out`, which may be the same buffer. Raises ValueError if its length
-        is not a multiple of 16."""
-        size = _whole(data)
+        """Encrypt `data` into `out`, which may be the same buffer.
+
+        Raises:
+            ValueError: The length of `data` is not a multiple of 16.
+        """
+        size = _checked_length(data)
         if not self._is_chained:
             out[:size] = self._encrypt(data)
             return
@@ -46,8 +58,8 @@ class aes:  # noqa: N801  its name in MicroPython
             out[at : at + _BLOCK] = self._last
 
     def decrypt(self, data, out):
-        """The reverse of `encrypt`."""
-        size = _whole(data)
+        """Decrypt `data` into `out`, with the same requirements as `encrypt`."""
+        size = _checked_length(data)
         clear = self._decrypt(data)
         if self._is_chained:
             before = self._last + bytes(data)
@@ -56,7 +68,7 @@ class aes:  # noqa: N801  its name in MicroPython
         out[:size] = clear
 
 
-def _whole(data):
+def _checked_length(data):
     if len(data) % _BLOCK:
         raise ValueError("blksize % 16")
     return len(data)
