@@ -388,7 +388,7 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
 
 
 def _leader_knows(raft: "Raft", index: int) -> bool:
-    """Return True if the leader knows that `index` is committed, or can infer it from other acks."""
+    """Return True if the leader knows that `index` is committed, or can infer it from acks."""
     ack_state = raft.ack_state
     count = sum([ack_state.acks.get(peer, 0) >= index for peer in raft.configuration.voters])
     return ack_state.leader_commit >= index or count >= raft.configuration.majority

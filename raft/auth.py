@@ -174,7 +174,7 @@ class SecretRing:
         return secret_number in self._secrets
 
     def discovery_key(self, secret_number: int) -> bytes:
-        """Return the 32-byte discovery key of a secret. This is the key that a collector is given."""
+        """Return the 32-byte discovery key of a secret, which is what a collector is given."""
         return derive(self._secrets[secret_number], b"discovery")
 
     def _seal_for(self, kind: int, secret_number: int) -> _Seal:

@@ -55,7 +55,7 @@ class Log:
         return self._entries[index - self.base_index - 1]
 
     def is_exhausted(self) -> bool:
-        """Return True if all 2**30 indexes are used. The cluster must be recreated from a backup."""
+        """Return True if all 2**30 indexes are used. Only a new cluster from a backup helps."""
         return self.last_index + 1 >= COUNTER_LIMIT
 
     def append(self, entry: "Entry") -> int:
@@ -91,7 +91,7 @@ class Log:
         self.durable_index = max(self.durable_index, index)
 
     def restart(self, index: int, term: int) -> None:
-        """Discard all entries, and continue after a snapshot that ends at `index` in `term` (§7)."""
+        """Discard all entries, and continue after a snapshot at `index` and `term` (§7)."""
         self._entries = []
         self.size = 0
         self.base_index = self.last_index = self.durable_index = index

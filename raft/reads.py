@@ -87,7 +87,7 @@ class ReadQueue:
         self.tick()
 
     def on_read(self, message: "Message") -> None:
-        """Handle a follower's Read. If the queue is full it is dropped, and the follower retries."""
+        """Handle a follower's Read. If the queue is full, drop it: the follower retries."""
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
             return

@@ -210,7 +210,7 @@ class Sessions:
         return (NO_SESSION, 0) if session is None else session.result(sequence)
 
     def of_client(self, client: bytes) -> int:
-        """Return the id of the open session of `client` (see `client_name`), or 0 if it has none."""
+        """Return the id of the open session of `client` (see `client_name`), or 0 if none."""
         for session in self._open:
             if session.client == client:
                 return session.id

@@ -102,7 +102,7 @@ def test_links_in_documents_work():
 
 def test_a_write_calls_the_functions_that_the_document_lists():
     text = (ROOT / "docs" / "protocol.md").read_text()
-    steps = re.findall(r"`([\w.]+)`", text.split("## The way of one write")[1].split("\n## ")[0])
+    steps = re.findall(r"`([\w.]+)`", text.split("## The path of a write")[1].split("\n## ")[0])
     assert len(steps) > 8
     world = World(1, nodes=3)
     assert world.run_until_true(world.leader, 5000)

@@ -37,7 +37,7 @@ def protocol_tables():
             made[name] += "\n%s.\n" % _tail(kind).capitalize()
     texts, arguments = admin_names.ADMIN_TEXTS, admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
-    made["operations"] = markdown(("operation", "what it asks for", "argument"), operations)
+    made["operations"] = markdown(("operation", "request", "argument"), operations)
     made["parts"] = markdown(("part", "content"), admin_names.PART_TEXTS.items())
     made["rejections"] = markdown(("reason", "text"), sorted(protocol.REJECTION_TEXTS.items()))
     return made
@@ -113,7 +113,7 @@ def _fields(fields):
 def _tail(kind):
     if kind in wire.WITH_ENTRIES:
         return "then entries"
-    return "then free bytes" if kind in wire.WITH_BYTES else ""
+    return "then a payload" if kind in wire.WITH_BYTES else ""
 
 
 def _types():

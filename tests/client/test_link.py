@@ -90,7 +90,7 @@ def test_a_write_at_the_moment_when_the_leader_dies_goes_to_the_next_one(cluster
 def test_a_rejected_change(cluster):
     with cluster.link() as link:
         command = link.ask("cas", 1, 2, (9, 1), 5)
-        assert command.state == requests.STATE_REJECTED and "holds another value" in command.text
+        assert command.state == requests.STATE_REJECTED and "compare-and-set failed" in command.text
 
 
 def test_a_node_that_does_not_exist_is_named(cluster):

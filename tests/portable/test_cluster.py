@@ -82,7 +82,7 @@ def test_changes_from_any_node_and_their_results():
     assert nodes.do(nodes[2].cas(1, 35, 36))
     result = nodes.do(nodes[3].cas(1, 35, 37))
     assert not result and result.code == MISMATCH and not result.is_indeterminate
-    assert repr(result) == "<rejected: the key holds another value>"
+    assert repr(result) == "<rejected: compare-and-set failed, the current value is different>"
     assert nodes.do(nodes[1].add("lamp", 1)).value == 1
     assert nodes.do(nodes[2].delete("lamp")).value is None
     assert [nodes[node_id].leader for node_id in (1, 2, 3)] == [nodes.leader()] * 3

@@ -1,4 +1,4 @@
-"""What a configuration says, and what is none (docs/protocol.md, who belongs)."""
+"""What a configuration says, and what is none (docs/protocol.md, membership)."""
 
 from struct import pack
 
