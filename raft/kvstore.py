@@ -98,7 +98,7 @@ def _command(op: int, key: "Key", *values: "Value | None") -> bytes:
     if parse(command) is None:
         raise ValueError("the string has characters that cannot be encoded in UTF-8")
     if len(command) > COMMAND_MAX:
-        text = "the command is %d bytes long, and the limit is %d: shorten the key or the values"
+        text = "the command has %d bytes, but at most %d are allowed: shorten the key or values"
         raise ValueError(text % (len(command), COMMAND_MAX))
     return command
 
