@@ -25,6 +25,8 @@ SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_stor
 SLOW |= {"peers", "snapshot"}
 # These need files or sockets, which are missing there.
 FILES = {"gateway", "gateway_faults", "crashes", "custom_state_machine"}
+# These need floats, for which the emulator lacks the chip's ROM functions.
+FLOATS = {"cluster_arguments"}
 
 # The modules of the simulator that these tests import.
 STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]
@@ -56,7 +58,9 @@ def run(*arguments):
         return python.run("start", limit_s=200)
 
 
-@pytest.mark.parametrize("module", [name for name in MODULES if name[5:] not in SLOW | FILES])
+@pytest.mark.parametrize(
+    "module", [name for name in MODULES if name[5:] not in SLOW | FILES | FLOATS]
+)
 def test_portable(module):
     """The ticks start just before they wrap."""
     printed = run("run", "--begin", str(WRAP_MS - LEAD_MS), module)

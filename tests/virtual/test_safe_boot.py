@@ -277,7 +277,7 @@ def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
 
 def test_a_collector_has_a_watchdog_too(boards):
     source = (ROOT / "collector/bridge.py").read_text()
-    head = "        self._hear(now_ms)\n"
+    head = "        self._poll_radio(now_ms)\n"
     hung = {"collector/bridge.py": source.replace(head, "        while True: pass\n")}
     assert source.count(head) == 1
     config = {"role": "collector", "udp_port": free_port(), "watchdog_s": 2}

@@ -409,7 +409,7 @@ class Actions:
         """Make the node boot as if it had run for 12 days: after this time, its epoch ends and its
         clock passes 2**30 ms.
         """
-        self.nodes[node_id].epoch_left_ms = left_ms
+        self.nodes[node_id].epoch_left_ms = round(left_ms)
 
     def repair(self):
         """Clear all radio, flash and power faults, and stop all clients."""

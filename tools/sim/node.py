@@ -273,7 +273,7 @@ class SimulatedNode:
         self.timer_us = None  # the world's earliest timer for this node
         self.calls = []  # app calls that are waiting for the processor
         # Time from boot to the end of the epoch; None: the full 12 days.
-        self.epoch_left_ms: float | None = None
+        self.epoch_left_ms: int | None = None
         self.boot_epoch = 0
         self._zero_us = 0
         self._stopped_ms = 0  # lower bound of the clock, which keeps it monotonic
