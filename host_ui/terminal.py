@@ -114,7 +114,7 @@ class Terminal(App):
             if column not in hidden:
                 self._table.add_column(Text(name), key=str(column), width=width)  # no markup
         for node in nodes:
-            self._table.add_row(*("" for _ in self._nodes.columns), key=str(node))
+            self._table.add_row(*("" for _ in self._table.columns), key=str(node))
 
     def on_app_blur(self, event):
         """Do not dim the keys while another window has the focus."""
