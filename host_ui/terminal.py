@@ -1,7 +1,6 @@
-"""The cluster in a terminal of at least 80 by 24 letters: the leader, a line for each node,
-events.
+"""The terminal UI: the leader, one row per node, and an event log, in at least 80x24 characters.
 
-It uses the same model as the window, without Qt. Colours only repeat what text and signs show.
+It uses the same model as the viewer, without Qt. Colour only repeats what text and symbols show.
 """
 
 from rich.text import Text
@@ -19,17 +18,22 @@ POLL_S = 0.05
 SHOW_S = 0.2
 FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6)
-NARROW = 70  # letters in a line: a narrower terminal, such as a phone, does not show DETAILS
-DETAILS = range(2, 7)  # columns
+NARROW = 70  # characters per line: a narrower terminal, such as on a phone, hides DETAILS
+DETAILS = range(2, 7)  # column indices
 VALUE_WIDTH = 5
-LETTERS_MAX = 12  # of a name, or a value
+LETTERS_MAX = 12  # maximum displayed length of a key or value
 EVENT_FIELDS = ("type", "node")
 COLOURS = {"alarm": "bold red", "silent": "red", "role": "bold yellow", "election": "yellow"}
 COLOURS |= {"app": "red", "reboot": "yellow", "commit": "green", "back": "green"}
 
 
 class Terminal(App):
-    """Shows the cluster of `watching`, a host_ui.watch.Watch. Ends after `seconds`; 0: never."""
+    """The Textual app that shows a cluster.
+
+    Args:
+        watching: The host_ui.watch.Watch to display.
+        seconds: Exit after this time; 0 for never.
+    """
 
     TITLE = "raftnow"
     ENABLE_COMMAND_PALETTE = False
@@ -51,7 +55,7 @@ class Terminal(App):
         super().__init__()
         self._watching = watching
         self._seconds = seconds
-        self._events = []  # events that are not shown yet, because of a pause
+        self._events = []  # events held back while paused
         self._paused = False
         self._filter = Filter("", EVENT_FIELDS)
         self._columns = None
@@ -108,7 +112,7 @@ class Terminal(App):
                     self._table.update_cell(str(node_id), str(column), text)
 
     def _lay_out(self, nodes, names, widths, hidden):
-        """Create the table, with a row for each node. It can be scrolled."""
+        """Rebuild the scrollable table, with one row per node."""
         self._table.clear(columns=True)
         for column, (name, width) in enumerate(zip(names, widths, strict=True)):
             if column not in hidden:
@@ -117,13 +121,13 @@ class Terminal(App):
             self._table.add_row(*("" for _ in self._table.columns), key=str(node))
 
     def on_app_blur(self, event):
-        """Do not dim the keys while another window has the focus."""
+        """Do not dim the key bindings while another window has the focus."""
         event.prevent_default()
 
     def action_pause(self):
         self._paused = not self._paused
         if self._paused:
-            self._state.update("paused, but the cluster goes on. Press Space to continue")
+            self._state.update("paused; the cluster keeps running. Press Space to continue")
 
     def action_theme(self):
         self.theme = "textual-light" if self.theme == "textual-dark" else "textual-dark"
@@ -133,7 +137,7 @@ class Terminal(App):
         self._line.focus()
 
     def on_input_submitted(self, event):
-        """Show only events that match the filter, also old ones."""
+        """Apply the filter to the event log, including past events."""
         try:
             self._filter = Filter(event.value, EVENT_FIELDS)
         except FilterError as error:
@@ -157,8 +161,8 @@ def _state(model, link):
     state = "no leader, term %s" % model.term
     if leader is not None:
         state = "♛ node %d leads term %d" % (leader, model.term)
-    heard = sum(not node.silent for node in model.nodes.values())
-    state += "  ·  %s heard" % counted(heard, len(model.nodes))
+    online = sum(not node.silent for node in model.nodes.values())
+    state += "  ·  %s online" % counted(online, len(model.nodes))
     if model.commit_index is not None:
         state += "  ·  committed to %d" % model.commit_index
     return state + ("  ·  ⚠ %d alarms" % model.alarms if model.alarms else "")

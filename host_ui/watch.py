@@ -1,4 +1,4 @@
-"""The cluster without a window: as a table in the terminal, or as a line for each event."""
+"""Text views of a cluster: the terminal UI, or one line per event."""
 
 import contextlib
 import os
@@ -18,7 +18,7 @@ POLL_S = 0.05
 
 
 def line(event: Event, since_ms: int) -> str:
-    """One event as text; its time counts from `since_ms`."""
+    """Format an event as one line, with its time relative to `since_ms`."""
     node = "     -" if event.node is None else "node %d" % event.node
     at_s = (event.at_ms - since_ms) / 1000
     return "%8.3f s  %-9s %-9s %s" % (at_s, event.kind, node, printable(event.text))
@@ -26,20 +26,26 @@ def line(event: Event, since_ms: int) -> str:
 
 @contextlib.contextmanager
 def quietly() -> Iterator[None]:
-    """Ignore Ctrl+C, and a reader such as `head` that closes the pipe."""
+    """Suppress Ctrl+C, and a broken pipe from a reader such as `head`."""
     try:
         yield
     except KeyboardInterrupt:
         pass
     except BrokenPipeError:
-        # Else Python would report the closed pipe again when it exits.
+        # Otherwise Python would report the broken pipe again at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 class Watch:
-    """Follows `cluster`. `record`: the path of a new recording.
+    """A link to a cluster together with its live history.
 
-    Raises LinkError, RecordingError.
+    Args:
+        cluster: The cluster to watch.
+        record: The path of a new recording to write, if any.
+
+    Raises:
+        LinkError: If the collector's address is unusable.
+        RecordingError: If the recording cannot be created.
     """
 
     def __init__(self, cluster: ClusterConfig, record: str | None = None):
@@ -47,7 +53,7 @@ class Watch:
         self.started_ms = self.link.now_ms()
         self.live = Live(cluster.network_name, self.started_ms)
         self._recording = self.live.record(record) if record else None
-        self._shown = 0  # how many events were returned
+        self._shown = 0  # number of events returned so far
 
     def __enter__(self):
         return self
@@ -58,7 +64,7 @@ class Watch:
             self._recording.close()
 
     def poll(self) -> list[Event]:
-        """Receive frames. Returns the events since the last call, the oldest first."""
+        """Process received frames, and return the events since the last call, oldest first."""
         self.live.follow(self.link, self.link.now_ms())
         model = self.live.model
         shown, self._shown = self._shown, model.event_count
@@ -68,8 +74,14 @@ class Watch:
 def watch(
     cluster: ClusterConfig, seconds: float = 0, plain: bool = False, record: str | None = None
 ) -> None:
-    """Show `cluster` for `seconds` (0: until the user stops it): as a table in a terminal, or with
-    `plain`, or without a terminal, as lines."""
+    """Show `cluster` in the terminal UI, or as plain lines if there is no terminal.
+
+    Args:
+        cluster: The cluster to watch.
+        seconds: How long to run; 0 until the user stops it.
+        plain: Print lines even in a terminal.
+        record: The path of a new recording to write, if any.
+    """
     # Textual draws on standard error.
     if plain or not all(one.isatty() for one in (sys.stdin, sys.stdout, sys.stderr)):
         watch_lines(cluster, seconds, record=record)
@@ -81,7 +93,7 @@ def watch(
 
 
 def invariant_report(history: History) -> Iterator[str]:
-    """Yield lines: which invariants of Raft hold in `history`, and the frames behind each alarm."""
+    """Yield a report: which Raft invariants hold in `history`, and the frames behind each alarm."""
     checker = history.model.checker
     for name, invariant in PROPERTIES.items():
         yield "%s %-21s %s" % ("✘" if name in checker.broken else "✔", name, invariant)
@@ -96,9 +108,17 @@ def invariant_report(history: History) -> Iterator[str]:
 def watch_lines(
     cluster: ClusterConfig, seconds: float = 0, out: TextIO | None = None, record: str | None = None
 ) -> None:
-    """Print the events of `cluster` for `seconds` (0: until Ctrl+C, or until the pipe is closed).
+    """Print the events of `cluster`, one per line.
 
-    `record`: the path of a new recording. Raises LinkError, RecordingError.
+    Args:
+        cluster: The cluster to watch.
+        seconds: How long to run; 0 until Ctrl+C or a broken pipe.
+        out: Where to print; standard output by default.
+        record: The path of a new recording to write, if any.
+
+    Raises:
+        LinkError: If the collector's address is unusable.
+        RecordingError: If the recording cannot be written.
     """
     out = out or sys.stdout
     with quietly(), Watch(cluster, record) as watching:

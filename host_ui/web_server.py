@@ -1,7 +1,7 @@
-"""The web UI of a cluster for browsers on this computer, or on others, too.
+"""The HTTP and WebSocket server for a cluster's web UI.
 
-Another page in the same browser can neither read nor change the cluster: its requests say where it
-comes from (Origin), or ask for a name that is none of ours (Host, after DNS rebinding).
+Other sites open in the same browser can neither read nor change the cluster: the Origin check
+rejects cross-site requests, and the Host check defeats DNS rebinding.
 """
 
 import asyncio
@@ -24,33 +24,40 @@ from raftnow.host_ui.web_ui.presenter import Presenter
 FILES = Path(__file__).with_name("web_ui")
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 COOKIE = "raftnow"
-PAGES_MAX = 16  # that look at the same time
+PAGES_MAX = 16  # simultaneous WebSocket connections
 COMMAND_MAX = 10_000  # bytes
 REFRESH_S = 0.05
-GUESS_S = 1  # between two wrong passwords
+GUESS_S = 1  # minimum delay between two failed password attempts
 
 
 class Server:
-    """Shows `cluster`, and changes it, to whoever knows the `password`; empty: to everybody who
-    reaches us."""
+    """The web UI's server.
+
+    Args:
+        cluster: The cluster to show and change.
+        password: The password that browsers must send. If empty, anyone who can connect has access.
+    """
 
     def __init__(self, cluster: ClusterConfig, password: str = ""):
         self._name = cluster.name
         self._watch = Watch(cluster)
         self._password = password
-        self._ticket = secrets.token_urlsafe()  # who has it knew the password
+        self._ticket = secrets.token_urlsafe()  # session cookie, issued after authentication
         self._guess = asyncio.Lock()
         self._pages = 0
 
     def run(self, host: str, port: int, ready: Callable[[], None]) -> None:
-        """Serve until Ctrl-C. `ready()` is called when browsers can come. Raises OSError if that
-        port cannot be had."""
+        """Serve until Ctrl-C, and call `ready()` once connections are accepted.
 
-        def tell(_):  # what aiohttp would print then
+        Raises:
+            OSError: If the port cannot be bound.
+        """
+
+        def on_listening(_banner):  # aiohttp prints its banner once it is listening
             ready()
 
         with self._watch:
-            web.run_app(self.app(), host=host, port=port, print=tell, access_log=None)
+            web.run_app(self.app(), host=host, port=port, print=on_listening, access_log=None)
 
     def app(self) -> web.Application:
         app = web.Application(middlewares=[self._guard])
@@ -64,23 +71,23 @@ class Server:
         async def listen():
             while True:
                 self._watch.poll()
-                self._watch.link.client.finished()  # each page asks its own commands
+                self._watch.link.client.finished()  # discard: each page tracks its own commands
                 await asyncio.sleep(POLL_S / 2)
 
         task = asyncio.create_task(listen())
         yield
         task.cancel()
 
-    # Who may.
+    # Access control.
 
     @web.middleware
     async def _guard(self, request, handler):
         if not is_ours(request.host):
-            text = "This page has an address, not that name: see what 'raftnow web' has printed."
+            text = "Unknown host name: open the address that 'raftnow web' printed."
             raise web.HTTPForbidden(text=text)
         if self._password and not await self._knows_password(request):
             asks = {"WWW-Authenticate": 'Basic realm="raftnow"'}
-            raise web.HTTPUnauthorized(headers=asks, text="The password is where raftnow runs.")
+            raise web.HTTPUnauthorized(headers=asks, text="Use the password from 'raftnow web'.")
         return await handler(request)
 
     async def _knows_password(self, request):
@@ -96,21 +103,21 @@ class Server:
             await asyncio.sleep(GUESS_S)
         return False
 
-    # What there is.
+    # Routes.
 
     async def _file(self, request):
         path = FILES / (request.match_info["name"] or "index.html")
         if path.suffix not in TYPES or not path.is_file():
             raise web.HTTPNotFound
         response = web.Response(text=path.read_text("utf-8"), content_type=TYPES[path.suffix])
-        response.headers["Cache-Control"] = "no-cache"  # after an update, all is new
+        response.headers["Cache-Control"] = "no-cache"  # no stale files after an update
         response.headers["Content-Security-Policy"] = "frame-ancestors 'none'"
-        if self._password:  # browsers do not send it with a WebSocket
+        if self._password:  # browsers do not send basic authentication with a WebSocket
             response.set_cookie(COOKIE, self._ticket, httponly=True, samesite="Strict")
         return response
 
     async def _source(self, _request):
-        return web.json_response({})  # a socket
+        return web.json_response({})  # no source: the page uses the WebSocket
 
     async def _socket(self, request):
         if request.headers.get("Origin", "").partition("://")[2] != request.host:
@@ -134,7 +141,7 @@ class Server:
         return browser
 
     async def _draw(self, browser, presenter):
-        with contextlib.suppress(ConnectionError):  # it has gone
+        with contextlib.suppress(ConnectionError):  # the browser has disconnected
             await browser.send_json({"about": {"name": self._name}})
             while True:
                 await browser.send_json({"viewState": presenter.view_state()})
@@ -142,8 +149,10 @@ class Server:
 
 
 def is_ours(host: str) -> bool:
-    """True if a browser that asks for `host` ("name:port") means this computer: anybody can have a
-    name of his own lead here."""
+    """Return True if the Host header ("name:port") is an IP address or a name of this host.
+
+    Other names are rejected because anyone can point a domain at this host (DNS rebinding).
+    """
     name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
     with contextlib.suppress(ValueError):
         return bool(ipaddress.ip_address(name.strip("[]")))
@@ -152,11 +161,11 @@ def is_ours(host: str) -> bool:
 
 
 def execute(presenter: Presenter, text: str) -> None:
-    """Do what a browser has sent, whatever that is."""
+    """Execute a command from a browser, ignoring malformed input."""
     with contextlib.suppress(AttributeError, TypeError, ValueError, RecursionError):
-        presenter.execute(json.loads(text, parse_constant=int))  # which takes no NaN
+        presenter.execute(json.loads(text, parse_constant=int))  # int() rejects NaN and Infinity
 
 
-def _same(told, secret):
-    """How long this takes tells nobody how much is right."""
-    return hmac.compare_digest(told.encode(errors="replace"), secret.encode())
+def _same(given, secret):
+    """Compare in constant time."""
+    return hmac.compare_digest(given.encode(errors="replace"), secret.encode())

@@ -1,4 +1,4 @@
-"""Sends an app to all nodes by radio; for the nodes' side, see firmware/apps."""
+"""Deployment of an app to all nodes by radio. For the receiving side, see firmware/apps."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from raftnow.host_ui.client.client import Client
 
 AIRTIME_SHARE = 0.1
-ASK_EVERY = 4  # chunks, before one node is asked how much it has
-STEP_MS = 500  # how long to wait while another client sends an app
-ROUNDS_MAX = 200  # how often missing chunks are sent again: a bad radio needs far fewer
-TRIES = 3  # to get an answer from a majority: the radio may be busy for a while
+ASK_EVERY = 4  # chunks between two status reads, each from one node
+STEP_MS = 500  # back-off while another client is deploying an app
+ROUNDS_MAX = 200  # retransmission rounds; even a poor radio link needs far fewer
+TRIES = 3  # attempts to reach a majority: the radio may be busy for a while
 
 
 def node_names(nodes: Iterable[int], count: int) -> str:
-    """These nodes in words: "all nodes" if there are `count` of them."""
+    """Name `nodes` for a message: "node 3", "nodes 1, 2", or "all nodes" if there are `count`."""
     names = [str(node) for node in sorted(nodes)]
     if len(names) == 1:
         return "node " + names[0]
@@ -34,8 +34,7 @@ def node_names(nodes: Iterable[int], count: int) -> str:
 
 
 def complaint_texts(complaints: Mapping[int, str | None]) -> list[str]:
-    """`complaints` of nodes about their app, as sentences: one for all nodes with the same
-    complaint."""
+    """Format the app errors of nodes as lines, grouping the nodes that report the same error."""
     nodes: dict[str, list[int]] = {}
     for node, complaint in complaints.items():
         if complaint:
@@ -45,22 +44,22 @@ def complaint_texts(complaints: Mapping[int, str | None]) -> list[str]:
 
 @dataclass(slots=True, frozen=True)
 class AppStatus:
-    """What a node says about its apps. Each app has a number; 0: no app."""
+    """A node's report on its apps. Apps are identified by number; 0 means no app."""
 
     runs: int
-    shall_run: int  # the app of the cluster, as far as this node knows
-    before: int  # the one before `shall_run`, to go back to; the same number if there is none
+    shall_run: int  # the cluster's current app, as far as this node knows
+    before: int  # the rollback target; equal to `shall_run` if there is none
     coming: int  # the app that was last sent to the node
     missing: frozenset[int]  # offsets of the chunks of `coming` that the node still needs
-    free_kb: int  # free flash if an app did not fit, else 0
+    free_kb: int  # free flash if an app did not fit, otherwise 0
     since_s: int
-    name: str  # the file that runs; empty: none
-    error: str = ""  # what is wrong with the app that runs; empty: nothing
-    failed: str = ""  # why a newer app failed, after which the nodes went back to this one
+    name: str  # file name of the running app; empty if there is none
+    error: str = ""  # error of the running app; empty if there is none
+    failed: str = ""  # error of a newer app that caused a rollback to this one
 
     @property
     def complaint(self) -> str:
-        """A problem that the user should know; empty: there is none."""
+        """The error to show to the user; empty if there is none."""
         if not self.failed:
             return self.error
         text = "the new app failed (%s), so the nodes went back to %s"
@@ -68,16 +67,16 @@ class AppStatus:
         return "%s, which fails too (%s)" % (text, self.error) if self.error else text
 
     def share(self, size: int) -> float | None:
-        """How much of the next app, of `size` bytes, has arrived, 0 to 1; None: all of it."""
+        """Return the received fraction of an incoming `size`-byte app; None if complete."""
         missing = sum(offset < size for offset in self.missing)
         return 1 - missing / count_chunks(size) if missing else None
 
     @classmethod
     def read(cls, data: bytes) -> AppStatus:
-        """Decode the answer of a node. Raises ValueError."""
+        """Decode a node's response. Raises ValueError if it is too short."""
         size = calcsize(HEAD)
         if len(data) < size:
-            raise ValueError("too short for what a node says about its apps")
+            raise ValueError("the app status is too short")
         runs, shall_run, before, coming, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
         missing = frozenset(
@@ -90,9 +89,19 @@ class AppStatus:
 
 
 class Push:
-    """Sends `bundle`, the app `number`, to `nodes` (their ids). Call `step` until it returns
-    True. Then `problem` is a sentence if it failed; else `holds` are the nodes that have the
-    app. `silent`: those that do not answer."""
+    """The transfer of an app to a set of nodes. Call `step` until it returns True.
+
+    Args:
+        client: The client that sends the chunks.
+        number: The number that identifies the app.
+        bundle: The app's files, packed.
+        nodes: The ids of the target nodes.
+
+    Attributes:
+        holds: The nodes that have the complete app.
+        silent: The nodes that do not respond.
+        problem: An error message if the transfer failed, otherwise empty.
+    """
 
     def __init__(self, client: Client, number: int, bundle: bytes, nodes: list[int]):
         self.holds: list[int] = []
@@ -110,14 +119,14 @@ class Push:
         self._due_ms = 0
 
     def step(self, now_ms: int) -> bool:
-        """Do what is due; True if all is done."""
+        """Send the next chunk or status read that is due. Return True when the transfer is over."""
         if self._missing:
             if now_ms >= self._due_ms:
                 offset = self._missing.pop(0)
                 length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
                 self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
                 turn, rest = divmod(len(self._missing), ASK_EVERY)
-                if not rest:  # its answer shows how far it is, also in other windows
+                if not rest:  # the response reports progress, also to other viewers
                     node = self._nodes[turn % len(self._nodes)]
                     self._client.read(node, now_ms, STALE, APP_STATUS)
         elif not self._readings:
@@ -129,7 +138,7 @@ class Push:
         return False
 
     def _take_answers(self, now_ms):
-        """See which chunks the nodes miss; True if all is done."""
+        """Collect the chunks that the nodes still need. Return True when the transfer is over."""
         needed_kb = len(self._bundle) // 1024 + SPARE_KB
         wanted = set()
         has_turn = not self._rounds
@@ -141,9 +150,9 @@ class Push:
                 if reading.reason:
                     self.silent.append(node)
                 else:
-                    self._count -= 1  # a client in the place of a node runs no apps
+                    self._count -= 1  # a client that acts as a node runs no apps
                 continue
-            # The first chunk says which app comes. The node may have the other chunks already.
+            # The first chunk announces the app. The node may already have the other chunks.
             missing = running.missing if running.coming == self._number else {0}
             has_turn = has_turn or running.coming == self._number
             wanted |= missing
@@ -166,7 +175,7 @@ class Push:
         return not self._missing
 
     def _try_again(self):
-        """Ask the silent nodes again: they may have missed the question. True: give up."""
+        """Retry the silent nodes, which may have missed the request. Return True to give up."""
         if self._tries == TRIES:
             text = "only %d of %d nodes have the app, and %s do not answer: are they on?"
             missing = node_names(self.silent, 0)

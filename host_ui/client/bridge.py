@@ -1,6 +1,6 @@
 """`raftnow bridge`: connects a collector on a serial port to a UDP port of this host.
 
-Each datagram goes over the serial line unchanged, with the address of its client
+Each datagram crosses the serial line unchanged, together with its client's address
 (collector/serial.py).
 """
 
@@ -15,19 +15,29 @@ from raftnow.collector.protocol import DATAGRAM_MAX
 from raftnow.collector.serial import END, unwrap, wrap
 
 BAUD = 115200
-_WAIT_S = 0.005  # for a datagram, before we look again what the board says
+_WAIT_S = 0.005  # wait for a datagram this long before polling the serial port again
 _REOPEN_S = 0.2
 _SILENT_S = 10
 _TEXT_MAX = 65536
 
 
 class BridgeError(RuntimeError):
-    """The text says what to do."""
+    """The bridge cannot run; the message says what to do."""
 
 
 def run(port, host, udp_port, on_progress, until=lambda: False):
-    """Forward datagrams between the serial `port` and UDP `host`:`udp_port` until `until()` is
-    true. `on_progress(text)` gets the text that the board prints. Raises BridgeError."""
+    """Forward datagrams between a serial port and a UDP socket.
+
+    Args:
+        port: The collector's serial port.
+        host: The address to bind the UDP socket to.
+        udp_port: The UDP port to listen on.
+        on_progress: Called with the board's console output and with status messages.
+        until: Called in each iteration; the bridge stops when it returns True.
+
+    Raises:
+        BridgeError: If a port cannot be opened, or the board does not respond like a collector.
+    """
     with contextlib.ExitStack() as stack:
         try:
             line = stack.enter_context(serial.Serial(port, BAUD, timeout=0, write_timeout=1))
@@ -43,7 +53,7 @@ def run(port, host, udp_port, on_progress, until=lambda: False):
         pending, last, asked_s = b"", b"", None
         while not until():
             wrapped = b""
-            with contextlib.suppress(OSError):  # nothing came, or a client on Windows has ended
+            with contextlib.suppress(OSError):  # timeout, or a client on Windows has exited
                 datagram, (requester, requester_port) = udp.recvfrom(DATAGRAM_MAX)
                 wrapped = wrap(
                     socket.inet_aton(requester) + requester_port.to_bytes(2, "big"), datagram

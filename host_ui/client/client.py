@@ -1,17 +1,17 @@
-"""A client of the cluster: it hears the nodes, reads from them and sends commands.
+"""The cluster client: observes the nodes, reads from them and submits commands.
 
-Sans-IO, as the core: no socket and no clock. `datagram` and `tick` take the datagrams of the
-collector, and the time in ms. `outgoing` returns the datagrams to send, `received` the frames that
-were heard, and `finished` the commands that have a result. `host_ui/client/link.py` has the
+Like the core, it is sans-IO: it has no socket and no clock. The inputs are `datagram` (from the
+collector) and `tick` (the time in ms). The outputs are `outgoing` (datagrams to send), `received`
+(overheard frames) and `finished` (commands with a result). `host_ui/client/link.py` adds the
 socket.
 
 A client holds the cluster secret, but it is not a member: it never votes, and no node waits for it.
-It draws a random id from 0xE0 to 0xFE, and a random incarnation. If it hears another client with
-the same id, it draws a new one.
+It picks a random id from 0xE0 to 0xFE and a random incarnation, and picks a new id if it detects
+another client with the same one.
 
-requests.py   one command or read, and its result
-commands.py   sends changes and admin requests until their result is known
-reads.py      reads from nodes, and chooses which one to poll next
+requests.py   the state of one command or read
+commands.py   retransmits writes and admin requests until their result is known
+reads.py      reads from nodes, and schedules background polls
 """
 
 from collections.abc import Callable, Sequence
@@ -50,18 +50,23 @@ from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
 
 COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
-LEADER_SPEAKS_MS = 250  # a leader in range is heard within this time
-FIRST_REQUEST_MAX = 1 << 29  # leaves half of the range to count up
-_SECRET_NUMBERS = 16  # In a frame, the low 4 bits of the first byte (raft.wire).
+LEADER_SPEAKS_MS = 250  # a leader in range sends a frame within this time
+FIRST_REQUEST_MAX = 1 << 29  # leaves half of the range for later request numbers
+_SECRET_NUMBERS = 16  # stored in the low 4 bits of a frame's first byte (raft.wire)
 
 
 @dataclass(slots=True)
 class ReceivedFrame:
-    """One frame that the collector heard, or that we gave it to send (`ours`).
+    """A frame that the collector received, or that this client sent through it.
 
-    `frame` is decrypted if it is authentic. `message` is None if the frame was dropped: `reason` is
-    then one of wire.DROP_REASONS, "replay" or "unverified" (firmware.membership.peers). `store`:
-    the snapshot that this frame completed, else None.
+    Attributes:
+        at_ms: The time on the client's clock.
+        frame: The frame's bytes, decrypted if it is authentic.
+        message: The decoded message, or None if the frame was dropped.
+        reason: Why it was dropped: one of wire.DROP_REASONS, "replay" or "unverified"
+            (firmware.membership.peers).
+        ours: True if this client sent it.
+        store: The snapshot data whose last chunk this frame carried, otherwise None.
     """
 
     at_ms: int
@@ -76,7 +81,7 @@ class ReceivedFrame:
 
     @classmethod
     def by(cls, codec, at_ms, frame, ticks_ms=None, rssi=None, mac=None, ours=False):
-        """`frame` (bytes), decoded by `codec`."""
+        """Decode `frame` (bytes) with `codec`."""
         message = Message()
         reason = codec.decode(frame, len(frame), message)
         if reason is None:
@@ -85,23 +90,27 @@ class ReceivedFrame:
 
 
 def in_clear(secrets, frame):
-    """An authentic `frame`, decrypted; its tag stays."""
+    """Decrypt an authentic `frame`, keeping its tag."""
     end = len(frame) - TAG_SIZE
     return bytes(secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)[:end]) + frame[end:]
 
 
 class Client:
-    """This client, in the cluster with that name and `secret` (bytes); `random_bytes(n)`: as
-    os.urandom.
+    """A sans-IO client of one cluster.
 
-    Raises ValueError if the secret is shorter than 16 or longer than 64 bytes.
+    Args:
+        cluster: The cluster's network name.
+        secret: The cluster secret.
+        random_bytes: A source of randomness, like `os.urandom`.
+
+    Raises:
+        ValueError: If the secret is shorter than 16 or longer than 64 bytes.
     """
 
     def __init__(self, cluster: str, secret: bytes, random_bytes: Callable[[int], bytes]):
         self._random_bytes = random_bytes
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
-        # A session belongs to an id, incarnation and epoch: no other client may have the same
-        # three.
+        # A session is identified by (id, incarnation, epoch), which must be unique among clients.
         epoch = 1 + self._draw_number() % (EPOCH_LIMIT // 2)
         self.codec = Codec(
             cluster_hash(cluster), SecretRing(secret), self._draw_id(()), incarnation, epoch
@@ -112,22 +121,23 @@ class Client:
         self._request = self._draw_number()
         self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
         self._reads = ClientReads(self._send, self._new_request)
-        self.frames = 0  # how many the collector has heard
-        self.other_versions = {}  # node: its protocol version, if it is not ours
+        self.frames = 0  # number of frames that the collector has delivered
+        self.other_versions = {}  # {node: protocol version} of nodes whose version differs
         self.leader = None  # (term, node) of the newest AppendEntries
         self._leads = None  # (sender, epoch, term) of the last AppendEntries
-        self._led_ms = -REACHABLE_MS  # when a leader was last heard, or a node that follows one
+        self._led_ms = -REACHABLE_MS  # last contact with a leader, or with one of its followers
         self._handshake = Handshake(self.codec, self._send, self._introduced)
         self._buf = bytearray(FRAME_MAX)
         self._outgoing = []
         self._received = []
 
     def use_secret(self, secret: bytes) -> None:
-        """Use another cluster secret (bytes)."""
+        """Switch to another cluster secret."""
         if secret == self._secret:
             return
         self._secret = secret
-        # Nodes say how often the secret was changed. This client only knows the newest one.
+        # Frames carry a secret number, which counts rotations. This client has only the newest
+        # secret and does not know its number, so it registers the secret under every number.
         self.codec.secrets = SecretRing(secret)
         for secret_number in range(1, _SECRET_NUMBERS):
             self.codec.secrets.add(secret_number, secret)
@@ -139,34 +149,34 @@ class Client:
 
     @property
     def nodes(self):
-        """{id: host_ui.client.reads.KnownNode} of the nodes that were heard."""
+        """{id: host_ui.client.reads.KnownNode} of all nodes seen so far."""
         return self._reads.nodes
 
     @property
     def wrong_secret_frames(self) -> int:
-        """Frames of this cluster (by its name's hash) that failed authentication."""
+        """The number of frames with this cluster's hash that failed authentication."""
         return self.codec.drops["tag"] + self.codec.drops["secret"]
 
     def outgoing(self) -> list[bytes]:
-        """Take the datagrams to send to the collector, the oldest first."""
+        """Drain the datagrams to send to the collector, oldest first."""
         taken, self._outgoing = self._outgoing, []
         return taken
 
     def received(self) -> list[ReceivedFrame]:
-        """Take the frames heard since the last call, the oldest first."""
+        """Drain the frames received or sent since the last call, oldest first."""
         taken, self._received = self._received, []
         return taken
 
     def finished(self) -> list[Command]:
-        """Take the commands that have finished since the last call."""
+        """Drain the commands that have finished since the last call."""
         return self._commands.finished()
 
     def stores(self) -> dict[int, tuple]:
-        """{node: (applied index, {key: value})}: the last complete store of each node."""
+        """Return {node: (applied index, {key: value})}, the last store read from each node."""
         return {n: seen.store for n, seen in sorted(self.nodes.items()) if seen.store}
 
     def tick(self, now_ms: int) -> None:
-        """Do what is due: renew the subscription, repeat commands or give them up, poll nodes."""
+        """Run the timers: renew the subscription, retransmit or time out requests, poll nodes."""
         self._outgoing += self.subscription.due(now_ms)
         self._handshake.tick(now_ms)
         self._commands.tick(now_ms)
@@ -176,41 +186,63 @@ class Client:
             self._reads.poll(now_ms)
 
     def datagram(self, data: bytes, now_ms: int) -> None:
-        """Take any datagram."""
+        """Process a received datagram, which may be untrusted."""
         for record in self.subscription.take(data, now_ms):
             self._receive(record, now_ms)
 
     def ask(
         self, what: str, node: int | None, key: Key, values: Sequence[Value], now_ms: int
     ) -> Command:
-        """Send a change to node `node`; return its Command. `what`: one of CHANGES. `values`: (new
-        value) of a set, (number to add) of an add, (expected value, new value) of a cas.
+        """Submit a write. It is applied at most once, even if it fails over to another node.
 
-        `node` None: any node. If the node that was asked dies, another one is asked; the change
-        is still applied only once. Raises ValueError, with a sentence for the user, if the key or
-        a value is not allowed.
+        Args:
+            what: The operation, one of CHANGES.
+            node: The node to send it to. None selects any node, with failover.
+            key: The key to change.
+            values: (new value,) for set, (delta,) for add, (expected value, new value) for cas, ()
+                for delete.
+            now_ms: The current time.
+
+        Returns:
+            The Command that tracks the write.
+
+        Raises:
+            ValueError: If the key or a value is invalid. The message is meant for the user.
         """
         return self.change(node, CHANGES[what](key, *values), now_ms)
 
     def set(self, node: int | None, key: Key, value: Value, now_ms: int) -> Command:
-        """Set `key` to `value`, as `ask`."""
+        """Set `key` to `value`. See `ask`."""
         return self.ask("set", node, key, (value,), now_ms)
 
     def change(self, node: int | None, data: bytes, now_ms: int) -> Command:
-        """Send `data`, a command of the state machine, to node `node`, as `ask`."""
+        """Submit `data`, an encoded state machine command. See `ask`."""
         return self._start(node, now_ms, command_text(data), data=data, any_node=node is None)
 
     def retry(self, command: Command, node: int | None, now_ms: int) -> None:
-        """Send a `command` that ended STATE_INDETERMINATE again, to node `node` (None: any node).
-        It keeps its number, so it is applied only once. Raises ValueError if it is too late for
-        that."""
+        """Resubmit an indeterminate `command` to `node` (None for any node).
+
+        It keeps its sequence number, so it is applied at most once.
+
+        Raises:
+            ValueError: If it is too late to retry safely.
+        """
         self._commands.retry(command, node, now_ms)
 
     def admin_request(self, node: int, operation: int, target: int, now_ms: int) -> Command:
-        """Send `operation` (one of ADMIN_TEXTS) to the leader `node`; return the Command. `target`:
-        the node, channel or number of an app that it is about.
+        """Send an admin request.
 
-        Raises ValueError if a number is out of range.
+        Args:
+            node: The leader's id.
+            operation: One of ADMIN_TEXTS.
+            target: The node id, channel or app number that the operation applies to.
+            now_ms: The current time.
+
+        Returns:
+            The Command that tracks the request.
+
+        Raises:
+            ValueError: If a number is out of range.
         """
         if operation not in (ADMIN_RUN, ADMIN_PATCH, ADMIN_RESTART):
             check_node(target)
@@ -218,8 +250,7 @@ class Client:
         return self._start(node, now_ms, words, target=target, operation=operation)
 
     def send_app_chunk(self, app: int, bundle: bytes, offset: int, now_ms: int) -> int:
-        """Send all nodes the next part of an app: as much of `bundle` after `offset` as fits
-        into a frame. Returns the length of the frame."""
+        """Broadcast the chunk of `bundle` at `offset`. Return the frame's length in bytes."""
         message = Message()
         message.type = APP_CHUNK
         message.dst = EVERYONE
@@ -239,18 +270,42 @@ class Client:
         members=(),
         words: str = "",
     ) -> Command:
-        """Cause the fault `what` (firmware.faults) on node `node`; return the Command. `words`:
-        what the user asked for, if this is a part of it.
+        """Inject a fault on a node.
 
-        Raises ValueError if a number is out of range.
+        Args:
+            node: The node that applies the fault to itself.
+            what: The kind of fault (firmware.faults).
+            now_ms: The current time.
+            amount: Frame loss in percent, or a time in ms, depending on the kind.
+            lasts_s: The duration.
+            members: The peers whose frames a DEAFEN drops; empty for all.
+            words: The user's description, if this is one part of a larger fault.
+
+        Returns:
+            The Command that tracks the request.
+
+        Raises:
+            ValueError: If a number is out of range.
         """
         data = faults.body(amount, lasts_s, members)
         return self._start(node, now_ms, words or FAULT_TEXTS[what], operation=what, fault=data)
 
     def read(self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = STORE) -> Reading:
-        """Read from node `node`, with `level` STALE, LINEARIZABLE or LEASE; return the Reading.
-        `part`: STORE, MEMBERS, or COUNTS, NEIGHBOURS, WEAR or APP_STATUS of that node. Raises
-        ValueError for a wrong id."""
+        """Start a read.
+
+        Args:
+            node: The node to read from.
+            now_ms: The current time.
+            level: The consistency level: STALE, LINEARIZABLE or LEASE.
+            part: What to read: STORE, MEMBERS, or the node's own COUNTS, NEIGHBOURS, WEAR or
+                APP_STATUS.
+
+        Returns:
+            The Reading that tracks the read.
+
+        Raises:
+            ValueError: If the node id is invalid.
+        """
         return self._reads.start(node, now_ms, level, part)
 
     def _start(self, node, now_ms, words, **fields):
@@ -261,8 +316,11 @@ class Client:
         return self._commands.start(command)
 
     def _choose_node(self, command, now_ms):
-        """Choose the node for a `command` that may go to any: the leader, or if that does not
-        answer, the node that was heard last. None: there is no leader."""
+        """Choose the target of a `command` that may go to any node.
+
+        Prefer the leader, and fail over to the most recently seen node. Return None while there is
+        no leader.
+        """
         if command.node is None:
             if now_ms - self._led_ms >= REACHABLE_MS:
                 return None
@@ -288,7 +346,7 @@ class Client:
         return self._request
 
     def _send(self, message, now_ms):
-        """Send a frame through the collector; return its length."""
+        """Send a frame through the collector, and return its length in bytes."""
         if self.codec.clock(now_ms) >= EPOCH_MS:
             self.codec.begin_epoch(now_ms)
         self.codec.now_ms = now_ms
@@ -307,7 +365,7 @@ class Client:
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         if not any(mac):
-            rssi = mac = None  # a frame of another client, which the collector itself has sent
+            rssi = mac = None  # the collector itself sent this frame, for another client
         received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
         message, reason = received.message, received.reason
         self._received.append(received)
@@ -318,9 +376,9 @@ class Client:
         if message.src == self.id and message.incarnation != self.codec.incarnation:
             self._change_id(now_ms)
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-            return  # nodes that look for their cluster say it, and may have an old secret
+            return  # discovery frames may be authenticated with an old secret
         if message.src < FIRST_CLIENT_ID:
-            # Nodes only read frames with the secret that they have themselves.
+            # A node only accepts frames with a secret number that it has, so use the sender's.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
         sender = message.sender, message.epoch, message.term
         if message.type == APPEND:
@@ -334,7 +392,7 @@ class Client:
         self.other_versions.pop(message.src, None)
         seen = self._reads.on_frame(message, now_ms)
         if sender == self._leads:
-            # Only the leader of a term sends AppendEntries (§5.2), also if that frame was rejected.
+            # Only the leader of a term sends AppendEntries (§5.2), even if that frame was dropped.
             self._led_ms = now_ms
             if self.leader is None or message.term >= self.leader[0]:
                 before, self.leader = self.leader, (message.term, message.src)
@@ -355,6 +413,6 @@ class Client:
                     self._commands.result(message, now_ms)
 
     def _change_id(self, now_ms):
-        """Another client has our id: draw a new one."""
+        """Pick a new id after a collision with another client."""
         self.codec.src = self._draw_id((self.id,))
         self._commands.change_id(now_ms)

@@ -1,5 +1,7 @@
-"""The cluster file: name, secret, boards, address of the collector. TOML; only its owner may read
-it."""
+"""The cluster file, cluster.toml: name, secret, boards and collector address.
+
+It contains the secret, so it is readable only by its owner.
+"""
 
 import os
 import pathlib
@@ -22,20 +24,28 @@ from raftnow.raft.auth import SecretRing, network_name
 from raftnow.raft.settings import Settings
 
 PATH = pathlib.Path("cluster.toml")
-_DOTS_MAX = 500  # in a line: tomllib needs minutes for thousands
-BYTES_MAX = 100_000  # of the file: three times what 223 boards take
+_DOTS_MAX = 500  # per line: tomllib takes minutes to parse thousands
+BYTES_MAX = 100_000  # file size limit: three times the size needed for 223 boards
 
 
 class ClusterError(UserError):
-    """The cluster file cannot be used; the text says what to do."""
+    """The cluster file cannot be used; the message says what to do."""
 
 
 @dataclass
 class BoardEntry:
-    """One board in the cluster file. `chip`: its Wi-Fi MAC in hexadecimal. `role`: node or
-    collector. `id`: its number; 0: a collector. `incarnation`: in the first configuration.
-    `is_ready`: it has its config. `has_forgotten`: its flash was erased later, so it joins as a new
-    board (docs/protocol.md, joining). `secret_number`: of the newest secret that it has."""
+    """One board in the cluster file.
+
+    Attributes:
+        chip: Its Wi-Fi MAC address in hexadecimal.
+        role: "node" or "collector".
+        id: Its node id; 0 for a collector.
+        incarnation: Its incarnation in the initial configuration.
+        is_ready: True once its config has been written.
+        has_forgotten: True if its flash was erased afterwards, so that it joins as a new node
+            (docs/protocol.md, joining).
+        secret_number: The number of the newest secret that it has.
+    """
 
     chip: str
     role: str
@@ -52,29 +62,29 @@ class BoardEntry:
 
 @dataclass
 class ClusterConfig:
-    """What the cluster file holds."""
+    """The contents of the cluster file."""
 
     name: str
-    secret: bytes  # 32
-    nodes: list[int]  # ids of the first configuration
-    channel: int = 1  # to 13
-    rate: str = FAST  # of the radio: a slower one reaches farther
-    host: str = "127.0.0.1"  # address of the collector; "": look for it
+    secret: bytes  # 32 bytes
+    nodes: list[int]  # node ids of the initial configuration
+    channel: int = 1  # 1 to 13
+    rate: str = FAST  # radio data rate: a slower one has a longer range
+    host: str = "127.0.0.1"  # the collector's address; empty to discover it
     port: int = PORT
-    # counts how often the cluster was started from scratch (raft.auth.network_name)
+    # Incremented each time the cluster is re-created (raft.auth.network_name).
     generation: int = 1
-    faults: bool = False  # True: a host may cause faults on its boards
-    secret_number: int = 0  # counts the changes of the secret, modulo 16
-    # only while the secret is being rotated (tools.boards.secret_rotation)
+    faults: bool = False  # True if hosts may inject faults on the nodes
+    secret_number: int = 0  # number of secret rotations, modulo 16
+    # Set only during a secret rotation (tools.boards.secret_rotation).
     next_secret: bytes = b""
-    settings: dict = field(default_factory=dict)  # further settings of all boards
+    settings: dict = field(default_factory=dict)  # additional settings for all nodes
     # Wi-Fi and MQTT broker (firmware.gateway.gateway.GatewaySettings)
     gateway: dict = field(default_factory=dict)
-    boards: list[BoardEntry] = field(default_factory=list)  # that were flashed
+    boards: list[BoardEntry] = field(default_factory=list)  # all boards that have been flashed
     link: str = LINKS[0]  # how the collector reaches the host
-    ssid: str = ""  # of the Wi-Fi that the collector opens or joins
-    password: str | None = None  # of that Wi-Fi; "": none
-    path: pathlib.Path | None = field(default=None, compare=False)  # of the cluster file
+    ssid: str = ""  # the Wi-Fi network that the collector opens or joins
+    password: str | None = None  # that network's password; empty for an open network
+    path: pathlib.Path | None = field(default=None, compare=False)  # where the file is stored
 
     def __post_init__(self):
         self.nodes = list(self.nodes)
@@ -87,17 +97,21 @@ class ClusterConfig:
 
     @property
     def network_name(self) -> str:
-        """The name by which frames identify the cluster."""
+        """The name that identifies the cluster in frames."""
         return network_name(self.name, self.generation)
 
     @classmethod
     def create(cls, name: str, nodes: Iterable[int], **settings) -> "ClusterConfig":
-        """A new cluster with a fresh random secret."""
+        """Create a cluster config with a new random secret."""
         return cls(name, secrets.token_bytes(32), list(nodes), **settings)
 
     @classmethod
     def load(cls, path: str | os.PathLike = PATH) -> "ClusterConfig":
-        """Read a cluster file. Raises ClusterError."""
+        """Read and validate a cluster file.
+
+        Raises:
+            ClusterError: If the file is missing, unreadable or invalid.
+        """
         try:
             text = read_text(path, BYTES_MAX)
             if max(line.count(".") for line in text.split("\n")) > _DOTS_MAX:
@@ -118,16 +132,21 @@ class ClusterConfig:
             boards = [BoardEntry(chip, **b) for chip, b in values.pop("boards", {}).items()]
             cluster = cls(**values, boards=boards, path=pathlib.Path(path))
             nodes = [board.id for board in boards if board.role == ROLES[0]] + cluster.nodes
-            for node in nodes or [1]:  # the settings are checked even before there is a node
+            for node in nodes or [1]:  # validate the settings even if there is no node yet
                 Config(cluster.node_config(node))
             Config(cluster.collector_config())
-        except ValueError as error:  # ConfigError is one
+        except ValueError as error:  # includes ConfigError
             raise ClusterError("%s: %s" % (path, cluster_schema.explain(error)))
         return cluster
 
     def save(self, path: str | os.PathLike = PATH) -> None:
-        """Write the file, with mode 0600, as it contains the secret. Comments in it stay. Raises
-        ClusterError if it cannot be written; the old file is still there then."""
+        """Write the file atomically, with mode 0600 because it contains the secret.
+
+        Comments in an existing file are preserved.
+
+        Raises:
+            ClusterError: If the file cannot be written. The old file is then unchanged.
+        """
         self.path = pathlib.Path(path)
         path = self.path.resolve()  # follow a symbolic link
         values = vars(self) | {"secret": self.secret.hex(), "next_secret": self.next_secret.hex()}
@@ -143,7 +162,7 @@ class ClusterConfig:
         except (ClusterError, ValueError):
             document = tomlkit.document()
         _update(document, values)
-        # If the power fails now, the old file is there, or the new one.
+        # Write and rename, so that a power failure leaves either the old file or the new one.
         fresh = path.with_name(path.name + ".new")
         try:
             data = tomlkit.dumps(document).encode()
@@ -155,12 +174,11 @@ class ClusterConfig:
             raise ClusterError("%s cannot be written: %s" % (path, error))
 
     def begin_secret_rotation(self) -> None:
-        """Draw the next secret, unless there is one already."""
+        """Generate the next secret, unless a rotation is already in progress."""
         self.next_secret = self.next_secret or secrets.token_bytes(32)
 
     def with_next_secret(self) -> "ClusterConfig":
-        """The cluster after the change of the secret. A password that was made from the secret
-        changes, too."""
+        """Return the config after the secret rotation. A derived Wi-Fi password changes too."""
         password = None if self.password == _password(self.secret) else self.password
         newest = self.newest_secret_number
         return replace(
@@ -173,19 +191,21 @@ class ClusterConfig:
         return (self.secret_number + bool(self.next_secret)) % 16
 
     def without_newest_secret(self, role: str) -> list[BoardEntry]:
-        """The boards of `role` that do not have the newest secret yet."""
+        """Return the boards of `role` that do not have the newest secret yet."""
         newest = self.newest_secret_number
         return [b for b in self.boards if b.role == role and b.secret_number != newest]
 
     @property
     def first_voters(self) -> list[int]:
-        """The voters of the first configuration. The other boards join as learners: more voters
-        would only need more frames."""
+        """The voters of the initial configuration.
+
+        The other nodes join as learners, because more voters would only add radio traffic.
+        """
         planned = self.settings.get("planned_voters", Settings().planned_voters)
         return self.nodes[:planned]
 
     def node_config(self, node: int) -> dict:
-        """config.json of node `node`. A board that joins later has no voters in it."""
+        """Return the config.json of `node`. A node that joins later gets an empty voter list."""
         voters = self.first_voters
         return {
             "role": "node",
@@ -195,7 +215,7 @@ class ClusterConfig:
             "generation": self.generation,
             "secret_number": self.secret_number,
             **({"next_secret": self.next_secret.hex()} if self.next_secret else {}),
-            # A later generation starts with one board, and the others join.
+            # A later generation starts with a single node, which the others join.
             "voters": voters if self.generation == 1 and node in voters else [],
             "channel": self.channel,
             "rate": self.rate,
@@ -205,12 +225,15 @@ class ClusterConfig:
 
     @property
     def discovery_key(self) -> bytes:
-        """The discovery key: all that a collector holds."""
+        """The discovery key: the only cluster credential that a collector holds."""
         return SecretRing(self.secret).discovery_key(0)
 
     def collector_config(self) -> dict:
-        """config.json of the collector. It gets the next secret after all boards: they forget the
-        old secret when they hear the new one."""
+        """Return the collector's config.json.
+
+        In a rotation the collector is updated after all nodes, because nodes discard the old secret
+        once they receive a frame that uses the new one.
+        """
         if self.next_secret and not self.without_newest_secret(ROLES[0]):
             return self.with_next_secret().collector_config()
         return {
@@ -223,19 +246,19 @@ class ClusterConfig:
             "link": self.link,
             "ssid": self.ssid,
             "password": self.password,
-            # Virtual boards are for this computer only.
+            # Virtual boards must be reachable from this host only.
             "udp_host": self.host if self.host.startswith("127.") else "0.0.0.0",
             "udp_port": self.port,
         } | {name: self.settings[name] for name in ("txpower",) if name in self.settings}
 
 
 def _password(secret):
-    """The default password of the collector's Wi-Fi."""
+    """Derive the default password of the collector's Wi-Fi from the secret."""
     return sha256(b"network" + bytes(secret)).hexdigest()[:20]
 
 
 def _update(old, new):
-    """Change the TOML table `old` to the values of `new`. Comments stay."""
+    """Update the TOML table `old` in place to the values of `new`, preserving comments."""
     for name in old.keys() - new.keys():
         del old[name]
     for name, value in new.items():

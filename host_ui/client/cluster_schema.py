@@ -15,7 +15,7 @@ from raftnow.raft.settings import Settings
 
 
 class _Table(NamedTuple):
-    """`where`: its position in the file, in words. `types`: {name: the type of its value}."""
+    """The schema of one TOML table. `where` describes its position, for error messages."""
 
     where: str
     types: dict[str, type]
@@ -61,7 +61,7 @@ _TYPE_NAMES = {
     list: "a list, like [1, 2, 3]",
     dict: "a table: a line in brackets, with its settings below",
 }
-# The firmware's errors begin with a name of config.json. These differ in cluster.toml.
+# The firmware's errors start with a config.json name. These names differ in cluster.toml.
 _NAMES_IN_FILE = {
     "cluster": "name",
     "udp_host": "host",
@@ -95,7 +95,7 @@ def check(values: dict[str, Any]) -> None:
 
 
 def explain(error: ValueError) -> str:
-    """The text of an error of the firmware's `Config`, with the names of the cluster file."""
+    """Return the message of a firmware `Config` error, using the names of the cluster file."""
     pattern = r"^(%s)( in voters)?\b" % "|".join(_NAMES_IN_FILE)
     return re.sub(pattern, lambda name: _NAMES_IN_FILE[name[1]], str(error))
 
@@ -117,7 +117,7 @@ def _check_type(what: str, value: object, expected: type[_T]) -> _T:
 
 
 def _check_options(key: str, options: object) -> None:
-    """The options of an entity go to Home Assistant as JSON, which has fewer types than TOML."""
+    """Check that an entity's options can be sent to Home Assistant: JSON lacks some TOML types."""
     what = "%r in [gateway.entities]" % key
     for name, value in _check_type(what, options, dict).items():
         try:
@@ -128,7 +128,7 @@ def _check_options(key: str, options: object) -> None:
 
 
 def _advice_for_unknown(name: str, table: _Table) -> str:
-    """In TOML, a line belongs to the last [table] above it, so other tables are searched, too."""
+    """Suggest a fix for an unknown name, which may be misspelt or placed in the wrong table."""
     for other in _TABLES:
         if name in other.types:
             return "write %r %s" % (name, other.where)

@@ -1,13 +1,13 @@
-"""Faults that you can cause, in the same words for the window, the command line and schedules.
+"""Fault injection, with one syntax for the viewer, the command line and schedules.
 
     mute 3 for 10 s            deafen 3 30%            cut 1 to 3
     partition 1 2 / 3 4 5      pause 3 2000 ms         reboot 3
     step-down 3                time-out 3 4            transfer 3
     add 3      remove 3        kill 3      start 3     heal
 
-Scenarios of the simulator write -> and | instead of `to` and `/`. `kill` and `start` only work on
-simulated nodes. All others work on real boards, too: a node causes the fault itself
-(firmware/faults.py), and ends it when its time is over.
+Simulator scenarios write -> and | instead of `to` and `/`. `kill` and `start` work only on
+simulated nodes. All other faults also work on real boards: the node applies the fault to itself
+(firmware/faults.py), and clears it when it expires.
 """
 
 import re
@@ -30,25 +30,25 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 LASTS_S = 60
 PAUSE_MS = 2000
-PAUSE_MAX_MS = 10_000  # after longer, the node's watchdog would restart it
-# Kind: (what happens, the fault that a node causes; None: the leader or the power switch does it)
+PAUSE_MAX_MS = 10_000  # a longer pause would trigger the node's watchdog
+# {kind: (description, firmware fault code)}. The code is None for admin requests and power faults.
 KINDS = {
-    "mute": ("nobody hears the node", MUTE),
-    "deafen": ("the node hears nobody", DEAFEN),
-    "cut": ("what the first node sends does not reach the second", DEAFEN),
-    "partition": ("nodes hear only the nodes of their own group", DEAFEN),
-    "pause": ("the node stops working for this time", PAUSE),
-    "reboot": ("the board restarts", REBOOT),
+    "mute": ("all frames from the node are lost", MUTE),
+    "deafen": ("all frames to the node are lost", DEAFEN),
+    "cut": ("frames from the first node do not reach the second", DEAFEN),
+    "partition": ("nodes reach only the nodes of their own group", DEAFEN),
+    "pause": ("the node freezes for this time", PAUSE),
+    "reboot": ("the node restarts", REBOOT),
     "step-down": ("the leader steps down", STEP_DOWN),
-    "time-out": ("the node's election timer runs out", TIME_OUT),
+    "time-out": ("the node's election timer expires", TIME_OUT),
     "heal": ("all faults end", HEAL),
     "transfer": ("the node becomes the leader", None),
     "add": ("the node becomes a voter", None),
-    "remove": ("the node is removed from the members", None),
-    "kill": ("a simulated node loses its power", None),
-    "start": ("a simulated node gets its power back", None),
+    "remove": ("the node is removed from the cluster", None),
+    "kill": ("a simulated node loses power", None),
+    "start": ("a simulated node is powered on again", None),
 }
-# The fault that a node causes: its kind.
+# {firmware fault code: kind}
 FAULT_TEXTS = {what: kind for kind, (_, what) in reversed(KINDS.items()) if what is not None}
 ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": ADMIN_REMOVE}
 POWER = ("kill", "start")
@@ -60,15 +60,22 @@ _TOKEN = re.compile(
 
 
 class FaultError(ValueError):
-    """This fault is not possible; the text says what is."""
+    """The fault is invalid or cannot be injected; the message says what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`kind`: one of KINDS. `groups` of nodes: one; two for cut, two or more for partition.
+    """A fault to inject.
 
-    `amount`: percent of the frames that are lost, or ms. `lasts_s`: it ends after so many seconds;
-    None: after LASTS_S, but a node that was killed stays off. Raises FaultError.
+    Attributes:
+        kind: One of KINDS.
+        groups: Groups of node ids: two for cut, two or more for partition, otherwise one (optional
+            for heal).
+        amount: Frame loss in percent, or a time in ms, depending on the kind.
+        lasts_s: The duration. With None, a network fault lasts LASTS_S and a killed node stays off.
+
+    Raises:
+        FaultError: If the fields do not form a valid fault.
     """
 
     kind: str
@@ -79,11 +86,11 @@ class Fault:
     def __post_init__(self):
         if self.lasts_s is None and self.kind in LASTING:
             object.__setattr__(self, "lasts_s", LASTS_S)
-        wrong = self._wrong()
+        wrong = self._validation_error()
         if wrong:
             raise FaultError("%s: %s" % (self.kind, wrong))
 
-    def _wrong(self):
+    def _validation_error(self):
         if self.kind not in KINDS:
             return "there is no such fault, only %s" % ", ".join(KINDS)
         nodes = self.nodes
@@ -96,9 +103,9 @@ class Fault:
         wanted = {"cut": 2, "heal": len(self.groups), "partition": max(2, len(self.groups))}
         if len(self.groups) != wanted.get(self.kind, 1) or not all(self.groups):
             return {
-                "cut": "say which way, like: cut 1 to 3",
-                "partition": "say who hears whom, like: partition 1 2 / 3 4 5",
-            }.get(self.kind, "say which node")
+                "cut": "give the direction, like: cut 1 to 3",
+                "partition": "give the groups, like: partition 1 2 / 3 4 5",
+            }.get(self.kind, "name a node")
         if self.kind in LASTING and not 0 <= self.amount <= 100:
             return "choose 0 to 100 % of the frames"
         if self.kind == "pause" and not 0 < self.amount <= PAUSE_MAX_MS:
@@ -119,11 +126,11 @@ class Fault:
 
     @property
     def lasts_ms(self) -> float:
-        """How long it lasts; inf: until somebody ends it."""
+        """The duration; inf if it lasts until another fault ends it."""
         return inf if self.lasts_s is None else 1000 * self.lasts_s
 
     def ends(self, other: "Fault") -> bool:
-        """True if `other` ends when this fault begins."""
+        """Return True if injecting this fault ends `other`."""
         if self.kind == "partition":
             return other.kind == "partition"
         is_about_all = not self.nodes or set(other.nodes) <= set(self.nodes)
@@ -143,16 +150,16 @@ class Fault:
 
 
 def parse(text):
-    """The Fault that `text` names. Raises FaultError."""
+    """Parse `text` into a Fault. Raises FaultError if it is invalid."""
     kind, _, rest = text.strip().partition(" ")
     groups, amount, lasts_s = [[]], None, None
     at = 0
     rest = rest.rstrip()
     while at < len(rest):
-        found = _TOKEN.match(rest, at)
-        if found is None:
+        match = _TOKEN.match(rest, at)
+        if match is None:
             raise FaultError("%s: cannot read '%s'" % (kind, rest[at:].strip()))
-        between, lasts, number, unit, node = found.groups()
+        between, lasts, number, unit, node = match.groups()
         if between:
             groups.append([])
         elif lasts and kind == "pause":
@@ -165,7 +172,7 @@ def parse(text):
             amount = int(number)
         else:
             groups[-1].append(int(node))
-        at = found.end()
+        at = match.end()
     if amount is None:
         amount = 100 if kind in LASTING else PAUSE_MS if kind == "pause" else 0
     groups = tuple(map(tuple, groups)) if groups != [[]] else ()
@@ -173,26 +180,35 @@ def parse(text):
 
 
 def examples(node, others):
-    """Yield a Fault of each kind, done to node `node`; `others`: ids of the rest of the nodes."""
+    """Yield one Fault of each kind for `node`; `others` are the ids of the remaining nodes."""
     others_of = {"cut": others[:1], "partition": others}
     for kind in KINDS:
         words = [kind] if kind == "heal" else [kind, node]
         if kind in others_of:
             words += ["/", *others_of[kind]]
-        with suppress(FaultError):  # there is only one node
+        with suppress(FaultError):  # cut and partition need a second node
             yield parse(" ".join(map(str, words)))
 
 
 class FaultInjector:
-    """Causes faults in the cluster of `client` (host_ui.client.client.Client). `power` switches
-    nodes off and on: it has kill(node), kill(node, seconds) and start(node). None: it cannot."""
+    """Fault injection into a running cluster.
+
+    Args:
+        client: The cluster's host_ui.client.client.Client.
+        power: A power switch with kill(node), kill(node, seconds) and start(node), or None if there
+            is none.
+    """
 
     def __init__(self, client, power=None):
         self.client = client
         self._power = power
 
     def do(self, fault, now_ms):
-        """Begin `fault`; return the Commands that are under way. Raises FaultError."""
+        """Inject `fault`, and return the pending Commands.
+
+        Raises:
+            FaultError: If the fault needs a power switch or a leader, and there is none.
+        """
         kind = fault.kind
         if kind in POWER:
             if not self._power:
@@ -205,7 +221,7 @@ class FaultInjector:
             return []
         if kind in ADMIN_OPERATIONS:
             if self.client.leader is None:
-                raise FaultError("%s: this needs a leader, and none is heard" % kind)
+                raise FaultError("%s: this needs a leader, and there is none" % kind)
             leader = self.client.leader[1]
             return [
                 self.client.admin_request(leader, ADMIN_OPERATIONS[kind], b, now_ms)
@@ -220,13 +236,13 @@ class FaultInjector:
         ]
 
     def _targets(self, fault):
-        """[(node that causes the fault, the nodes that it no longer hears)]."""
-        everybody = sorted(self.client.nodes)
+        """Return [(node that applies the fault, peers whose frames it drops)]."""
+        all_nodes = sorted(self.client.nodes)
         if fault.kind == "cut":
             return [(node, fault.groups[0]) for node in fault.groups[1]]
         if fault.kind == "partition":
-            # A named node that is silent now may come back while the partition lasts.
-            known = sorted({*everybody, *fault.nodes})
+            # Include named nodes that are down now: they may return during the partition.
+            known = sorted({*all_nodes, *fault.nodes})
             apart = [tuple(b for b in known if b not in group) for group in fault.groups]
             return [
                 (node, others)
@@ -235,5 +251,5 @@ class FaultInjector:
                 if others
             ]
         if fault.kind == "heal" and not fault.nodes:
-            return [(node, ()) for node in everybody]
+            return [(node, ()) for node in all_nodes]
         return [(node, ()) for node in fault.nodes]

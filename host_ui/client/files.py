@@ -1,16 +1,19 @@
-"""Reads files that people edit, and writes files that only their owner may read."""
+"""File helpers: reading hand-edited text, and writing owner-only files."""
 
 import os
 import pathlib
 from functools import partial
 
-TEXT_MAX = 16_000_000  # bytes: no person edits more
+TEXT_MAX = 16_000_000  # bytes; larger than any hand-edited file
 
 
 def read_text(path, bytes_max=TEXT_MAX):
-    """The text of a UTF-8 file, without the byte order mark (BOM) that Notepad may write.
+    """Read a UTF-8 file, stripping the byte order mark (BOM) that Notepad may write.
 
-    Raises OSError; ValueError with a sentence if it is longer than `bytes_max`, or not UTF-8.
+    Raises:
+        OSError: If the file cannot be read.
+        ValueError: If it is larger than `bytes_max` or not UTF-8. The message is meant for the
+            user.
     """
     with open(path, "rb") as file:
         data = file.read(bytes_max + 1)
@@ -19,19 +22,21 @@ def read_text(path, bytes_max=TEXT_MAX):
     try:
         return data.decode("utf-8-sig").replace("\r\n", "\n")
     except UnicodeDecodeError:
-        raise ValueError("it is not a text in UTF-8: save it as one") from None
+        raise ValueError("it is not UTF-8 text: save it as UTF-8") from None
 
 
-# As `open`: creates a new file that only its owner may read. Raises FileExistsError.
+# Like `open`, but creates a new file that only its owner can read. Raises FileExistsError.
 open_private = partial(open, mode="xb", opener=partial(os.open, mode=0o600))
 
 
 def save(folder: pathlib.Path, name: str, data: bytes) -> pathlib.Path:
-    """Write `data` to the new file `name` in `folder`; only their owner may read them. Returns the
-    path.
+    """Write `data` to a new owner-only file `name` in `folder`, and return its path.
 
-    A name that comes from a node must be saved this way. Raises ValueError if it leads out of the
-    folder, OSError if the file exists or cannot be written.
+    Use this for any file name that comes from a node: it prevents path traversal.
+
+    Raises:
+        ValueError: If `name` points outside the folder.
+        OSError: If the file exists or cannot be written.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     folder.chmod(0o700)

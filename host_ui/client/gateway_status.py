@@ -1,4 +1,4 @@
-"""Which node connects the cluster to the MQTT broker, and what is wrong if none does."""
+"""The status of the MQTT gateway: which node is active, or why none is."""
 
 from datetime import timedelta
 
@@ -14,17 +14,26 @@ from raftnow.firmware.gateway.gateway import (
 )
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 
-_PASSWORD = (15, 202, 204)  # MicroPython's codes for a wrong password of the Wi-Fi
-_AWAY = (0, 200, 201)  # MicroPython's codes for a router that is not there
-_USER = (0x86, 0x87)  # MQTT's codes for a wrong user or password
-_TAKEN = 0x8E  # MQTT's code: another client has the same name
+_PASSWORD = (15, 202, 204)  # MicroPython's status codes for a wrong Wi-Fi password
+_AWAY = (0, 200, 201)  # MicroPython's status codes for an absent router
+_USER = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
+_TAKEN = 0x8E  # MQTT reason code "session taken over": another client has the same id
 
 _AGAIN = "correct it in cluster.toml, then run 'raftnow flash'"
 
 
 def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
-    """`status` of the leader (firmware.gateway.gateway.read_status) in words; None if there is no
-    broker to serve. `what` is wrong, None if nothing is; `do`: how to mend it."""
+    """Describe the gateway's status for the user.
+
+    Args:
+        cluster: The cluster config, for the names of the Wi-Fi and the broker.
+        status: The leader's report (firmware.gateway.gateway.read_status); None if no gateway is
+            configured.
+
+    Returns:
+        None if `status` is None. Otherwise a dict with "active", "channel", "broker", "since_s",
+        "what" (the error) and "do" (the remedy). The last two are None if the gateway works.
+    """
     if status is None:
         return None
     active, channel, kind, number = status
@@ -75,6 +84,6 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
 
 
 def line(details: dict) -> str:
-    """`details`, as `described` returns it, in one sentence, if a node serves the broker."""
+    """Format the result of `described` as one sentence, for a gateway that works."""
     text = "node %(active)d is the gateway to %(broker)s, on channel %(channel)d, since " % details
     return text + str(timedelta(seconds=details["since_s"]))

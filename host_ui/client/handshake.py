@@ -1,5 +1,4 @@
-"""Protects a client against recorded frames, with the same HELLO frames as nodes
-(firmware.membership.peers)."""
+"""Replay protection for a client, using the nodes' HELLO handshake (firmware.membership.peers)."""
 
 from collections.abc import Callable
 from random import Random
@@ -10,8 +9,14 @@ from raftnow.raft.wire import Codec
 
 
 class Handshake:
-    """`codec`: the client's own. `send(message, now_ms)` sends a frame. `introduced(node, epoch,
-    now_ms)` is called when node `node`, in that epoch, has come to know this client."""
+    """The client's side of the HELLO handshake.
+
+    Args:
+        codec: The client's codec.
+        send: `send(message, now_ms)` sends a frame.
+        introduced: `introduced(node, epoch, now_ms)` is called when `node` has completed the
+            handshake in that epoch.
+    """
 
     def __init__(
         self,
@@ -24,8 +29,11 @@ class Handshake:
         self._introduced = introduced
 
     def drop_reason(self, message: Message, now_ms: int) -> str | None:
-        """Why an authentic frame does not count: "replay" or "unverified". None: it is fresh. If
-        that is not certain, a HELLO asks the sender."""
+        """Check that an authentic frame is fresh, and challenge an unverified sender with a HELLO.
+
+        Returns:
+            "replay" or "unverified" if the frame must be dropped, otherwise None.
+        """
         reason = self._peers.drop_reason(message, now_ms)
         self.tick(now_ms)
         return reason

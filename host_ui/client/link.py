@@ -36,25 +36,25 @@ TICK_S = 0.02
 AGAIN_S = 0.2
 MEMBERS_S = 5
 LEADER_S = 20
-TICKS_MAX = 0x3FFFFFFF  # the largest value of the collector's clock; then it begins at 0
-# Where to look for a collector: on this computer, in its own network, in all of this network.
+TICKS_MAX = 0x3FFFFFFF  # the collector's clock wraps to 0 after this value
+# Discovery addresses: this host, the collector's own access point, and the local broadcast address.
 NEAR = ("127.0.0.1", "192.168.4.1", "255.255.255.255")
 FIND_EVERY_MS = 300
 FILE_EVERY_MS = 1000
-AWAY_MS = 1000  # after a longer gap, this host was busy or slept: the collector is not to blame
-NODES_SPEAK_MS = 1500  # every node in range is heard within this time
-# Clocks that go on while the computer sleeps: on Linux the first one, on macOS the second one.
+AWAY_MS = 1000  # a longer gap between polls means this host was busy or suspended
+NODES_SPEAK_MS = 1500  # every node in range sends a frame within this time
+# Clocks that keep running while the host is suspended: the first on Linux, the second on macOS.
 _CLOCKS = ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
 
 
 class LinkError(UserError):
-    """The cluster cannot be reached; the text says what to check."""
+    """The cluster cannot be reached; the message says what to check."""
 
 
 def _best_clock():
-    """The first of _CLOCKS that this system has."""
+    """Return the first of _CLOCKS that this system supports, or None."""
     for name in _CLOCKS:
-        # A browser has the names, but not the clocks.
+        # In a browser the constants exist, but the clocks do not.
         with contextlib.suppress(AttributeError, OSError):
             clock = getattr(time, name)
             return time.clock_gettime_ns(clock) and clock
@@ -65,33 +65,46 @@ _CLOCK = _best_clock()
 
 
 def clock_ms():
-    """Milliseconds that never go back. They go on while this host sleeps, so that an old request is
-    not sent hours later."""
+    """Return monotonic time in ms.
+
+    It includes time spent suspended, so that an old request is not retransmitted hours later.
+    """
     if _CLOCK is None:
         return time.monotonic_ns() // 1_000_000
     return time.clock_gettime_ns(_CLOCK) // 1_000_000
 
 
 def _date_back(received, since_ms):
-    """Frames may have waited for us, since `since_ms` at the longest. Give them the time at which
-    the collector heard them: else a busy host would believe that the nodes were silent."""
-    newest = next((one for one in reversed(received) if one.ticks_ms is not None), None)
-    for one in received:
-        if newest is not None and one.ticks_ms is not None:
-            ago_ms = newest.ticks_ms - one.ticks_ms & TICKS_MAX
+    """Backdate queued frames to when the collector received them, but not before `since_ms`.
+
+    Otherwise a busy host would conclude that the nodes had been silent.
+    """
+    newest = next((frame for frame in reversed(received) if frame.ticks_ms is not None), None)
+    for frame in received:
+        if newest is not None and frame.ticks_ms is not None:
+            ago_ms = newest.ticks_ms - frame.ticks_ms & TICKS_MAX
             # A larger difference means that the collector has restarted.
-            one.at_ms = max(since_ms, newest.at_ms - ago_ms)
-    received.sort(key=lambda one: one.at_ms)  # our own frames are of now
+            frame.at_ms = max(since_ms, newest.at_ms - ago_ms)
+    received.sort(
+        key=lambda frame: frame.at_ms
+    )  # frames that this client sent keep the current time
 
 
 class Link:
-    """Connects to `cluster` (its network name) through the collector at `host`:`port`.
+    """A connection to a cluster through its collector.
 
-    `host` "": look for the collector in the networks of this computer. `secret`: the cluster's, of
-    16 to 64 bytes. `on_frame(frame)` gets each ReceivedFrame. `file`: the cluster file, to read a
-    changed secret from. `udp`: replaces the socket, if the collector is in this process.
+    Args:
+        host: The collector's address; empty to discover it on the local networks.
+        port: The collector's UDP port.
+        cluster: The cluster's network name.
+        secret: The cluster secret, 16 to 64 bytes.
+        on_frame: Called with each ReceivedFrame.
+        file: The cluster file, from which a rotated secret is reloaded.
+        udp: A replacement for the socket, for a collector in this process.
 
-    Raises LinkError if the host has no address, ValueError if the secret has a wrong length.
+    Raises:
+        LinkError: If `host` cannot be resolved or reached.
+        ValueError: If the secret has an invalid length.
     """
 
     def __init__(self, host, port, cluster, secret, on_frame=None, file=None, udp=None):
@@ -99,20 +112,21 @@ class Link:
         self.host = host
         self.port = port
         self.client = Client(cluster, secret, os.urandom)
-        self.rejected = False  # True: no program listens at the port (ICMP)
+        self.rejected = False  # True if nothing listens on the port (ICMP port unreachable)
         self._on_frame = on_frame
         self._file = file
         self._file_read_ms = 0
         self._clock = SimulationClock(clock_ms)
-        # The last call of `poll`; the first one without a gap; when the collector first answered.
+        # Times of the last poll, of the first poll since a gap, and of the collector's first
+        # response.
         self._polled_ms = self._listens_ms = self._subscribed_ms = self.now_ms()
-        self._address = None  # of the collector that was found
+        self._address = None  # address of the discovered collector
         self._finds = not host
         self._find_at_ms = 0
         self._socket = udp or self._opened()
 
     def _opened(self):
-        """A socket to the collector. Raises LinkError."""
+        """Open a socket to the collector. Raises LinkError."""
         try:
             if self._finds:
                 udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -121,7 +135,7 @@ class Link:
             else:
                 at = socket.getaddrinfo(self.host, self.port, type=socket.SOCK_DGRAM)[0]
                 udp = socket.socket(at[0], at[1])
-                # Only a connected socket learns that no program listens at the port (ICMP).
+                # Only a connected socket reports ICMP port unreachable.
                 udp.connect(at[4])
         except (OSError, UnicodeError) as error:
             text = "cannot reach the collector at %s: %s" % (self.host, error)
@@ -131,7 +145,7 @@ class Link:
 
     @classmethod
     def to(cls, cluster, on_frame=None):
-        """The Link to `cluster`, a host_ui.client.cluster_config.ClusterConfig."""
+        """Connect to `cluster`, a host_ui.client.cluster_config.ClusterConfig."""
         at = cluster.host, cluster.port
         return cls(*at, cluster.network_name, cluster.secret, on_frame, cluster.path)
 
@@ -146,14 +160,14 @@ class Link:
         self._socket.close()
 
     def now_ms(self):
-        """The time for all calls of `client`, in ms."""
+        """Return the time to pass to all methods of `client`, in ms."""
         return self._clock.now_ms()
 
     def fileno(self):
         return self._socket.fileno()
 
     def poll(self):
-        """Receive, do what is due, and send; never blocks. Returns the frames that were heard."""
+        """Receive, run the timers and send, without blocking. Return the new ReceivedFrames."""
         began_ms = self.now_ms()
         if began_ms - self._polled_ms > AWAY_MS:
             self._listens_ms = began_ms
@@ -185,19 +199,19 @@ class Link:
         _date_back(received, self._polled_ms)
         self._polled_ms = self.now_ms()
         if self._on_frame is not None:
-            for one in received:
-                self._on_frame(one)
+            for frame in received:
+                self._on_frame(frame)
         return received
 
     def _reload_secret(self, file):
-        """The collector rejects us: read the secret from the cluster file again."""
+        """Reload the secret from the cluster file, after the collector has rejected this client."""
         if self.now_ms() - self._file_read_ms >= FILE_EVERY_MS:
             self._file_read_ms = self.now_ms()
             with contextlib.suppress(ClusterError):
                 self.client.use_secret(ClusterConfig.load(file).secret)
 
     def _find(self):
-        """Look for the collector until it answers, and again when it is silent."""
+        """Discover the collector, and start again whenever it goes silent."""
         if self._address is not None and self.silence():
             self._address = None
             self.host = ""
@@ -211,15 +225,15 @@ class Link:
             try:
                 self._socket.sendto(question, (host, self.port))
             except OSError:
-                pass  # this computer is not in that network
+                pass  # this host is not on that network
 
     def flush(self):
-        """Send the datagrams of the client."""
+        """Send the client's queued datagrams."""
         for data in self.client.outgoing():
             self.send(data)
 
     def send(self, data):
-        """Send a datagram to the collector. UDP: it may be lost."""
+        """Send a datagram to the collector, best effort."""
         try:
             if not self._finds:
                 self._socket.send(data)
@@ -231,7 +245,7 @@ class Link:
             self.rejected = True
 
     def silence(self):
-        """Why the collector does not answer, as a sentence; None: it does, or had no time yet."""
+        """Return why the collector does not respond; None if it does, or it is too early."""
         since_ms = self.now_ms() - max(self._listens_ms, self.client.subscription.last_seen_ms or 0)
         if since_ms < COLLECTOR_SILENT_MS:
             return None
@@ -244,14 +258,18 @@ class Link:
             )
         where = "%s port %d" % (self.host, self.port)
         if self.rejected:
-            return "nobody listens on %s: is the collector running there?" % where
-        text = "nothing heard from the collector at %s for %d s: is this host in its network?"
+            return "nothing is listening on %s: is the collector running there?" % where
+        text = "no answer from the collector at %s for %d s: is this host in its network?"
         return text % (where, since_ms // 1000)
 
     def run(self, until, timeout_s):
-        """Call `poll` until `until()` is true; return False if that takes longer than `timeout_s`.
+        """Poll until `until()` is true.
 
-        Raises LinkError if nothing is heard from the collector for 5 s.
+        Returns:
+            True, or False if `timeout_s` passes first.
+
+        Raises:
+            LinkError: If the collector is silent for 5 s.
         """
         end = self._passed_s() + timeout_s
         while True:
@@ -267,12 +285,11 @@ class Link:
             select.select([self._socket], [], [], min(TICK_S, left_s))
 
     def _passed_s(self):
-        """Seconds that have passed, without those in which this host slept or the nodes stood
-        still."""
+        """Return a time in seconds that stops while the host is suspended or simulated time is."""
         return time.monotonic() - self._clock.behind_ms() / 1000
 
     def leader(self):
-        """Node id of the leader whose AppendEntries were heard in the last second, or None."""
+        """Return the leader's id, or None if no leader has been seen in the last second."""
         if self.client.leader is None:
             return None
         node = self.client.leader[1]
@@ -280,15 +297,16 @@ class Link:
         return node if ago_ms < REACHABLE_MS else None
 
     def wait_leader(self, timeout_s: float, other_than: int | None = None) -> int:
-        """Wait for a leader (other than node `other_than`) and return its node id.
+        """Wait for a leader other than node `other_than`, and return its id.
 
-        Raises LinkError, with what was heard instead, if there is none in `timeout_s`.
+        Raises:
+            LinkError: If there is none within `timeout_s`. The message includes a diagnosis.
         """
         leader = None
 
         def is_led():
             nonlocal leader
-            leader = self.leader()  # keep it: a moment later, it may count as silent
+            leader = self.leader()  # keep it: a moment later it may count as unreachable
             return leader not in (None, other_than)
 
         if not self.run(is_led, timeout_s) or leader is None:
@@ -297,53 +315,71 @@ class Link:
 
     def _leaderless(self, timeout_s):
         nodes = ", ".join(map(str, sorted(self.client.nodes)))
-        why = self.diagnosis() or "heard nodes %s: 'raftnow status' says what to do" % nodes
+        why = self.diagnosis() or "nodes %s are up: 'raftnow status' says what to do" % nodes
         return "no leader within %g s: %s" % (timeout_s, why)
 
     def diagnosis(self):
-        """Why no node is heard, and what to do; "": one is heard, or there was no time yet."""
+        """Return why no node is reachable and what to do; "" if one is, or it is too early."""
         if self.connection_error() or not self._is_quiet():
             return self.connection_error()
         return "no node answers: do they have power, and are they on the collector's channel?"
 
     def connection_error(self):
-        """What keeps this host from hearing a cluster that may work well, and what to do; or ""."""
+        """Return a connection error that hides a possibly healthy cluster from this host, or ""."""
         client = self.client
         silence = client.subscription.denied or self.silence()
         if silence or not self._is_quiet():
             return silence or ""
         if client.wrong_secret_frames:
-            text = "%d frames of this cluster have another secret: take the cluster file"
+            text = "%d frames of this cluster have another secret: use the cluster file"
             return (text + " with which the boards were flashed") % client.wrong_secret_frames
         if client.codec.drops["cluster"]:
-            return "only another cluster is heard: is this the newest cluster file?"
+            return "only another cluster is in range: is this the newest cluster file?"
         return ""
 
     def _is_quiet(self):
-        """True if no node was heard, and there was time enough."""
+        """Return True if no node has been seen, although there has been enough time."""
         return not self.client.nodes and self.now_ms() - self._subscribed_ms >= NODES_SPEAK_MS
 
     def wait_node(self, timeout_s):
-        """Wait until a node is heard. Raises LinkError, with what to do, if none is in
-        `timeout_s`."""
+        """Wait for a frame from any node.
+
+        Raises:
+            LinkError: If none arrives within `timeout_s`. The message includes a diagnosis.
+        """
         if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
             raise LinkError(self.diagnosis() or "no node answers: 'raftnow status' says what to do")
 
     def ask(self, what, node, key, values, timeout_s):
-        """Change `key`, as `change` (`what` and `values`: see Client.ask). Raises ValueError if
-        the key or a value is not allowed."""
+        """Write to `key` and wait for the result, like `change`.
+
+        See `Client.ask` for `what` and `values`.
+
+        Raises:
+            ValueError: If the key or a value is invalid.
+        """
         return self.change(node, CHANGES[what](key, *values), timeout_s)
 
     def set(self, node, key, value, timeout_s):
-        """Set `key` to `value`, as `change`."""
+        """Set `key` to `value` and wait for the result, like `change`."""
         return self.ask("set", node, key, (value,), timeout_s)
 
     def change(self, node, data, timeout_s):
-        """Send `data`, a command of the state machine, to node `node` (None: any node); wait for
-        the result, and return the Command.
+        """Submit a state machine command and wait for its result.
 
-        If the named node does not answer within 5 s, other nodes are asked. The change is still
-        applied only once. Raises LinkError if the collector does not answer or there is no leader.
+        If the named node does not respond within 5 s, the command fails over to other nodes. It is
+        still applied at most once.
+
+        Args:
+            node: The node to send it to, or None for any node.
+            data: The encoded command.
+            timeout_s: How long to wait in total.
+
+        Returns:
+            The Command, whose `state` holds the result.
+
+        Raises:
+            LinkError: If the collector does not respond or there is no leader.
         """
         began_ms = self.now_ms()
         command = self.client.change(node, data, began_ms)
@@ -361,7 +397,7 @@ class Link:
 
     def _end(self, command, timeout_s):
         try:
-            # One tick more, as the command itself gives up after `timeout_s`.
+            # Wait one extra tick, so that the command's own timeout fires first.
             self.run(lambda: command.finished, timeout_s + TICK_S)
         except LinkError as error:
             if command.copies:
@@ -371,7 +407,7 @@ class Link:
         return command
 
     def _at_leader(self, do, timeout_s):
-        """The Command that `do(leader)` returns. Call it again while that may still succeed."""
+        """Return the Command from `do(leader)`, retrying transient rejections until the timeout."""
         end = self._passed_s() + timeout_s
         while True:
             command = do(self.wait_leader(timeout_s))
@@ -380,19 +416,25 @@ class Link:
             self.run(lambda: False, AGAIN_S)
 
     def read(self, node, timeout_s, level=LINEARIZABLE, part=STORE):
-        """Read the store (or another `part`, see Client.read) from node `node`; return the
-        Reading. With the level LINEARIZABLE, it is not older than this call.
+        """Read the store, or another `part` (see `Client.read`), from `node`.
 
-        Raises ValueError for a wrong id, LinkError if the collector does not answer.
+        Returns:
+            The Reading. At level LINEARIZABLE, its values are at least as recent as this call.
+
+        Raises:
+            ValueError: If the node id is invalid.
+            LinkError: If the collector does not respond.
         """
         reading = self.client.read(node, self.now_ms(), level, part)
         self.run(lambda: reading.finished, timeout_s)
         return reading
 
     def transfer(self, target, timeout_s):
-        """Make node `target` the leader, and wait until it leads.
+        """Transfer leadership to node `target`, and wait until it is the leader.
 
-        Raises LinkError if that takes longer than `timeout_s`, ValueError for a wrong id.
+        Raises:
+            LinkError: If the transfer is rejected or takes longer than `timeout_s`.
+            ValueError: If the node id is invalid.
         """
         leader = self.wait_leader(timeout_s)
         if leader == target:
@@ -402,15 +444,20 @@ class Link:
         self.run(lambda: command.state == STATE_REJECTED or self.leader() == target, timeout_s)
         self.client.finished()
         if self.leader() != target:
-            why = "node %d did not take over within %g s" % (target, timeout_s)
+            why = "node %d did not become the leader within %g s" % (target, timeout_s)
             raise LinkError(command.text if command.state == STATE_REJECTED else why)
 
     def admin_request(self, operation, target, timeout_s):
-        """Send `operation` (of firmware.admin) to the leader, and wait until it has begun.
-        `target`: the node, channel or number of an app that it is about.
+        """Send an admin request to the leader, and wait until it is accepted.
 
-        Raises LinkError if the leader rejects, or does not answer in `timeout_s`; ValueError for a
-        wrong id.
+        Args:
+            operation: An operation of firmware.admin.
+            target: The node id, channel or app number that the operation applies to.
+            timeout_s: How long to wait.
+
+        Raises:
+            LinkError: If the leader rejects the request or does not respond in time.
+            ValueError: If the node id is invalid.
         """
         if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_PATCH):
             self._check_member(target)
@@ -425,9 +472,10 @@ class Link:
             raise LinkError(command.text)
 
     def members(self):
-        """{id: role} of all nodes; roles: raft.message.VOTER, LEARNER, REMOVED.
+        """Return {id: role} of all nodes. A role is raft.message.VOTER, LEARNER or REMOVED.
 
-        Raises LinkError if there is no leader, or it does not answer.
+        Raises:
+            LinkError: If there is no leader, or it does not respond.
         """
         reading = self.read(self.wait_leader(LEADER_S), MEMBERS_S, part=MEMBERS)
         members = reading.values_as(tuple)
@@ -436,12 +484,11 @@ class Link:
         return {member: role for member, _, role, _ in members}
 
     def present(self) -> list[int]:
-        """Ids of the voters and learners. Raises LinkError, as `members` does."""
+        """Return the ids of the voters and learners. Raises LinkError, like `members`."""
         return [member for member, role in self.members().items() if role != REMOVED]
 
     def _check_member(self, node):
-        """Raises LinkError if the cluster has no such `node`: the answer of a leader is less
-        clear."""
+        """Raise LinkError if `node` is not a member, with a clearer message than the leader's."""
         known = self.members()
         if node not in known:
             raise LinkError(
@@ -449,5 +496,5 @@ class Link:
             )
 
     def stores(self):
-        """{node: (applied index, {key: value})}: the last complete store of each node."""
+        """Return {node: (applied index, {key: value})}, the last store read from each node."""
         return self.client.stores()

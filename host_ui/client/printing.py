@@ -1,4 +1,4 @@
-"""Prints to a terminal. Texts of nodes, stores and files may contain control codes for it."""
+"""Safe terminal output. Strings from nodes, stores and files may contain control characters."""
 
 import json
 import sys
@@ -6,11 +6,11 @@ from typing import TextIO
 
 
 def printable(text: str) -> str:
-    """`text` on one line; control codes are written out, such as \\n."""
+    r"""Return `text` on one line, with control characters such as \n escaped."""
     return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
 
 
 def echo(text: str, file: TextIO | None = None) -> None:
-    """Print `text`, which may have several lines, to standard output, or unbuffered to `file`."""
+    """Print `text`, escaping all but newlines, to standard output or (flushed) to `file`."""
     lines = map(printable, text.split("\n"))
     print("\n".join(lines), file=file or sys.stdout, flush=file is not None)

@@ -1,7 +1,7 @@
-"""Reads from nodes: for a caller, or to keep the newest state of each node (polls).
+"""Reads from nodes: explicit reads for a caller, and background polls of each node's state.
 
-Polls and their answers use only a small share of the airtime. A node with news is polled first;
-each of the others has its turn.
+Polls and their responses are limited to a small share of the airtime. A node whose store has
+changed is polled first; the others are polled round-robin.
 """
 
 from collections.abc import Callable
@@ -30,14 +30,14 @@ from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
-CHUNK_MS = 150  # a node that was asked for the next chunk of its store has answered by then
-EVERY_MS = 2000  # each node is polled this often: acks do not contain role, vote and uptime
-AGAIN_MS = 300  # before a node with news is polled again
+CHUNK_MS = 150  # a node responds to a request for the next chunk within this time
+EVERY_MS = 2000  # poll interval per node: acks do not carry role, vote and uptime
+AGAIN_MS = 300  # minimum poll interval for a node whose store has changed
 AIRTIME_SHARE = 0.02
 REACHABLE_MS = 1000
-TURNS = (APP_STATUS, MEMBERS, WEAR)  # what to ask for, in turn, if the store is known
+TURNS = (APP_STATUS, MEMBERS, WEAR)  # polled in rotation while the store is up to date
 
-# How to decode what is not the store.
+# Decoders for the parts other than the store.
 _READ = {
     MEMBERS: lambda data: decode(data).members,
     COUNTS: counts.decode,
@@ -51,22 +51,29 @@ _READ = {
 
 @dataclass(slots=True)
 class KnownNode:
-    """What is known of a node since it last started."""
+    """What the client knows about a node since its last restart."""
 
     boot: tuple[int, int]  # incarnation, epoch
     last_seen_ms: int = 0
-    stated: tuple | None = None  # (applied index, digest or None) that the node stated last
+    stated: tuple | None = None  # (applied index, digest or None) that the node last reported
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})
     answer_length: int = FRAME_MAX
-    poll: Reading | None = None  # the last one
+    poll: Reading | None = None  # the most recent poll
     polled_ms: int = -EVERY_MS
     turns: int = 0
 
     def urgency(self, now_ms: int, known: set) -> int | None:
-        """When to poll it. 0: first, as the rest of its store is missing. 1: it has news. 2: the
-        same, but another node with that store was polled already (`known`). 3: it is its turn.
-        None: not now."""
+        """Return the node's poll priority; a lower number goes first.
+
+        Args:
+            now_ms: The current time.
+            known: The (applied index, digest) of all stores that have been read.
+
+        Returns:
+            0 if its store is partly read; 1 if its store has changed; 2 if it has changed to one
+            that is in `known`; 3 if a periodic poll is due; None if no poll is due.
+        """
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.last_seen_ms < REACHABLE_MS:
             is_begun = self.poll is not None and not self.poll.finished and self.poll.chunks.moment
@@ -80,14 +87,18 @@ class KnownNode:
     def _has_news(self):
         if self.known is None or self.stated is None:
             return self.known is None
-        if self.stated[1] is None:  # a leader states no digest, only its commit index
+        if self.stated[1] is None:  # a leader reports only its commit index, and no digest
             return self.stated[0] > self.known[0]
         return self.stated != self.known
 
 
 class ClientReads:
-    """`send(message, now_ms)` sends a frame and returns its length. `new_request()` returns a new
-    number for a request."""
+    """The pending reads of a client, and its view of each node.
+
+    Args:
+        send: `send(message, now_ms)` sends a frame and returns its length in bytes.
+        new_request: Returns an unused request number.
+    """
 
     def __init__(self, send: Callable[[Message, int], int], new_request: Callable[[], int]):
         self.nodes: dict[int, KnownNode] = {}
@@ -97,7 +108,7 @@ class ClientReads:
         self._poll_at_ms = 0
 
     def on_frame(self, message: Message, now_ms: int) -> KnownNode:
-        """The KnownNode of the sender: a new one if the node has restarted."""
+        """Record contact with the sender and return its KnownNode, which is new after a restart."""
         boot = (message.incarnation, message.epoch)
         seen = self.nodes.get(message.src)
         if seen is None or boot > seen.boot:
@@ -106,7 +117,7 @@ class ClientReads:
         return seen
 
     def start(self, node: int, now_ms: int, level: int, part: int, is_poll=False) -> Reading:
-        """Read from node `node`; returns the Reading. Raises ValueError for a wrong id."""
+        """Start a read from `node`, and return its Reading. Raises ValueError for an invalid id."""
         check_node(node)
         reading = Reading(self._new_request(), node, now_ms, level, part, is_poll)
         self._pending[reading.request] = reading
@@ -114,14 +125,14 @@ class ClientReads:
         return reading
 
     def _ask(self, reading, now_ms):
-        """Ask for the first chunk that is missing."""
+        """Request the first missing chunk."""
         message = Message()
         message.type = POLL
         message.dst = reading.node
         message.request = reading.request
         message.part = reading.part
         message.offset = len(reading.chunks.data)
-        # The first chunk was confirmed by a majority. The others only have to be of that moment.
+        # Only the first chunk needs the consistency level; the rest must match its applied index.
         message.level = STALE if message.offset else reading.level
         length = self._send(message, now_ms)
         reading.due_ms = now_ms + RESEND_MS
@@ -132,7 +143,7 @@ class ClientReads:
             self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_us / 1000 / AIRTIME_SHARE
 
     def tick(self, now_ms: int, timeout_ms: int) -> None:
-        """Repeat the reads of callers; give up after `timeout_ms`."""
+        """Retransmit explicit reads, and time out all reads after `timeout_ms`."""
         for reading in list(self._pending.values()):
             if now_ms - reading.started_ms >= timeout_ms:
                 reading.reason = "no answer from node %d, nothing was read" % reading.node
@@ -141,7 +152,7 @@ class ClientReads:
                 self._ask(reading, now_ms)
 
     def poll(self, now_ms: int) -> None:
-        """Poll the node that needs it most, if the share of airtime allows it."""
+        """Poll the node with the highest priority, if the airtime budget allows it."""
         if now_ms < self._poll_at_ms:
             return
         known = {seen.known for seen in self.nodes.values()}
@@ -165,13 +176,13 @@ class ClientReads:
         seen.poll = self.start(node, now_ms, STALE, part, is_poll=True)
 
     def again(self, node: int, now_ms: int) -> None:
-        """Repeat the reads from node `node`: it did not know us before, and ignored them."""
+        """Retransmit the reads from `node`, which ignored them before the handshake."""
         for reading in self._pending.values():
             if reading.node == node:
                 self._ask(reading, now_ms)
 
     def rejected(self, message: Message, now_ms: int) -> bool:
-        """Take a RESULT; False if it does not answer a read."""
+        """Handle a RESULT. Return False if it does not belong to a pending read."""
         reading = self._pending.get(message.request)
         if reading is None or reading.node != message.src:
             return False
@@ -180,14 +191,19 @@ class ClientReads:
         return True
 
     def answered(self, message: Message, length: int, now_ms: int) -> bytes | None:
-        """Take a STATUS for us, a frame of `length` bytes. Returns the snapshot of the store if
-        it is complete now. A STATUS that answers no read is ignored: it may be recorded."""
+        """Handle a STATUS addressed to this client, received in a frame of `length` bytes.
+
+        A STATUS that matches no pending read is ignored, because it may be a replay.
+
+        Returns:
+            The store's snapshot data if this chunk completed it, otherwise None.
+        """
         reading = self._pending.get(message.request)
         if reading is None or message.src != reading.node:
             return None
         seen = self.nodes[reading.node]
         seen.answer_length = length
-        # This answer is newer than the last ack.
+        # This response is newer than the last ack.
         seen.stated = moment = message.applied_index, message.digest
         if message.offset != len(reading.chunks.data):
             return None
@@ -201,7 +217,7 @@ class ClientReads:
             else:
                 store = store_of(whole)
                 if store.digest() != message.digest:
-                    return None  # damaged: `tick` asks again
+                    return None  # corrupt: `tick` repeats the request
                 reading.values = contents(store)
                 seen.known, seen.store = moment, (message.applied_index, reading.values)
         except ValueError:

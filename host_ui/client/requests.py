@@ -1,4 +1,4 @@
-"""The requests of a client to the cluster, and how far each one is."""
+"""The state of a client's requests: commands and reads."""
 
 from dataclasses import dataclass, field
 from typing import TypeVar
@@ -17,20 +17,24 @@ _FINAL = (DONE, STATE_REJECTED, STATE_INDETERMINATE)
 
 
 def check_node(node: int) -> None:
-    """Raises ValueError, with a sentence for the user, if `node` cannot be the id of a node."""
+    """Raise ValueError, with a message for the user, if `node` is not a valid node id."""
     if not 1 <= node < FIRST_CLIENT_ID:
         raise ValueError("node %d is outside 1..%d" % (node, FIRST_CLIENT_ID - 1))
 
 
 @dataclass(slots=True, eq=False)
 class Command:
-    """One change, admin request or fault. `state` and the fields after it change until it has
-    `finished`.
+    """One write, admin request or fault, updated in place until it has `finished`.
 
-    `words` say what it does. A change has `data`, a command of the state machine. An admin request
-    is one of ADMIN_TEXTS, about `target`, a node, channel or app, and is done when the leader
-    accepts it. A fault is done when its node accepts it. `node` is the node that was asked last;
-    None: there was no leader yet.
+    A write is done when it is committed, an admin request when the leader accepts it, and a fault
+    when its node accepts it.
+
+    Attributes:
+        node: The node that it was last sent to; None while there has been no leader.
+        words: A description for the user.
+        data: The state machine command of a write.
+        operation: The operation of an admin request, one of ADMIN_TEXTS.
+        target: The node id, channel or app number that an admin request applies to.
     """
 
     request: int
@@ -46,16 +50,16 @@ class Command:
     reason: str = ""
     due_ms: int = 0
     operation: int = 0
-    # the data of a FAULT; `operation` is then its kind (firmware.faults)
+    # The payload of a FAULT; `operation` is then the fault's kind (firmware.faults).
     fault: bytes | None = None
-    code: int = 0  # of the last result
-    session: int = 0  # the session that it belongs to; 0: none yet
-    sequence: int = 0  # its number in that session
-    copies: int = 0  # how often it was sent
-    nodes_asked: int = 1  # how many were asked so far; a node that restarted counts again
-    patience_ms: float = 5000  # how long to wait for the result
-    any_node: bool = False  # True: no node was named, so any may be asked
-    is_answered: bool = False  # `node` has answered since it was last asked
+    code: int = 0  # code of the last RESULT
+    session: int = 0  # 0 until it is assigned to a session
+    sequence: int = 0  # its sequence number in that session
+    copies: int = 0  # number of transmissions
+    nodes_asked: int = 1  # nodes tried so far; a restarted node counts again
+    patience_ms: float = 5000  # timeout for the result
+    any_node: bool = False  # True if no node was named, so that it may fail over
+    is_answered: bool = False  # `node` has responded since the last transmission
 
     @property
     def finished(self) -> bool:
@@ -63,18 +67,17 @@ class Command:
 
     @property
     def is_admin_request(self) -> bool:
-        """True if a node carries it out, and it does not go into the log."""
+        """True if a node executes it directly, rather than as a command in the log."""
         return self.operation > 0 or self.fault is not None
 
     @property
     def may_pass(self) -> bool:
-        """True if it may succeed later: no node answered, or there was no leader, or it was
-        busy."""
+        """True if the rejection is transient: no response, no leader, or a busy leader."""
         return self.state == STATE_REJECTED and self.code in (0, NO_LEADER, NOT_NOW)
 
     @property
     def text(self) -> str:
-        """One sentence for the user."""
+        """The current state as one sentence for the user."""
         if self.node is None and self.state == SENT:
             return "waiting for a leader"
         if self.state == SENT and not self.is_admin_request and not self.session:
@@ -94,13 +97,14 @@ class Command:
 
 @dataclass(slots=True)
 class Chunks:
-    """Collects a snapshot that comes in several frames, all of the same moment."""
+    """Reassembly of snapshot data from chunks, which must all belong to the same snapshot."""
 
     data: bytearray = field(default_factory=bytearray)
-    moment: tuple | None = None  # (applied index, digest, total); None: no snapshot is under way
+    # (applied index, digest, total); None if no transfer is in progress.
+    moment: tuple | None = None
 
     def take(self, message) -> bytes | None:
-        """Add the chunk in `message`, a STATUS. Returns the whole snapshot if it is complete."""
+        """Add the chunk in a STATUS `message`. Return the snapshot data once it is complete."""
         moment = (message.applied_index, message.digest, message.total)
         if message.offset == 0 or moment != self.moment:
             self.data.clear()
@@ -117,14 +121,17 @@ class Chunks:
 
 @dataclass(slots=True, eq=False)
 class Reading:
-    """One read. Its `values` are those of some moment after `started_ms`."""
+    """One read, updated in place until it has `finished`.
+
+    Its `values` are the node's state at some point after `started_ms`.
+    """
 
     request: int
     node: int
     started_ms: int
     level: int = LINEARIZABLE
     part: int = STORE
-    is_poll: bool = False  # nobody waits for it: it may only use a share of the airtime
+    is_poll: bool = False  # a background poll, limited by the airtime budget
     state: str = SENT
     values: object = None  # depends on `part`; MEMBERS: [(id, incarnation, role, chip)]
     applied_index: int = 0
@@ -139,7 +146,7 @@ class Reading:
         return self.state in _FINAL
 
     def values_as(self, kind: type[T]) -> T | None:
-        """Return `values`, whose type for this `part` is `kind`; None if there is no answer."""
+        """Return `values`, whose type for this `part` is `kind`; None if there was no response."""
         if self.values is None:
             return None
         assert isinstance(self.values, kind)

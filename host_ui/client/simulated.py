@@ -1,13 +1,13 @@
-"""Controls what only simulated nodes have: a power switch, parts to touch, and their own time.
+"""Control of what only simulated nodes have: a power switch, simulated inputs and virtual time.
 
-There are two more kinds of datagrams than in `collector.protocol`. Both are signed and carry JSON:
+This adds two kinds of datagram to `collector.protocol`. Both are signed and carry JSON:
 
-| kind | way | content |
+| kind | direction | content |
 |---|---|---|
-| ACT | host -> nodes | what to do, such as `["kill", 3, 10]` |
-| STATE | nodes -> host | a `SimulationState`: when it changes, and every 200 ms |
+| ACT | host -> nodes | an action, such as `["kill", 3, 10]` |
+| STATE | nodes -> host | a `SimulationState`, on every change and every 200 ms |
 
-The collector of simulated nodes, tools/demo/collector.py, takes an ACT and does it.
+The simulated collector, tools/demo/collector.py, executes the actions.
 """
 
 import json
@@ -23,26 +23,31 @@ if TYPE_CHECKING:
 
 ACT = 101
 STATE = 102
-EVERY_MS = 200  # between two STATEs; on a busy computer, the nodes' time passes more slowly
-HOLDS_MS = 2500  # without a STATE for so long, time goes on without the nodes
+EVERY_MS = 200  # STATE interval; on a busy host, simulated time runs more slowly
+HOLDS_MS = 2500  # after this long without a STATE, the clock runs on without the nodes
 
 
 class SimulationState(NamedTuple):
-    """`ms`: the nodes' time. `speed`: how many seconds pass there in one of ours; 0: none.
-    `nodes`: {id: parts of the node, None: it has no power}."""
+    """The state of a simulation.
+
+    Attributes:
+        ms: The simulated time.
+        speed: Simulated seconds per real second; 0 while paused.
+        nodes: {id: the node's simulated parts, or None if it is powered off}.
+    """
 
     ms: int
     speed: float
     nodes: dict[int, list[dict[str, Any]] | None]
 
     def datagram(self, signer, name: bytes) -> bytes:
-        """The datagram for the client `name`; `signer`: see `protocol.authenticator`."""
-        said = json.dumps(self).encode()
-        return protocol.signed(signer, STATE, name, bytes(protocol.NONCE_SIZE), 0, said)
+        """Encode a STATE for the client `name`. `signer` is a `protocol.authenticator`."""
+        payload = json.dumps(self).encode()
+        return protocol.signed(signer, STATE, name, bytes(protocol.NONCE_SIZE), 0, payload)
 
     @classmethod
     def read(cls, datagram: bytes, signer, name: bytes) -> "SimulationState | None":
-        """Decode a datagram; None if it is damaged, not signed, or not for the client `name`."""
+        """Decode a STATE. Return None if it is malformed, not authentic, or not for `name`."""
         end = len(datagram) - TAG_SIZE
         if datagram[protocol.HEAD_SIZE :][: len(name)] != name or end < protocol.CONTENT_AT:
             return None
@@ -58,13 +63,13 @@ class SimulationState(NamedTuple):
 
 
 class SimulationControl:
-    """Controls the simulated nodes of `link`. Raises FaultError if there is no such node."""
+    """Control of the simulated nodes behind `link`. An unknown node id raises FaultError."""
 
     def __init__(self, link: "Link"):
         self._link = link
 
     def __bool__(self) -> bool:
-        """True if the nodes have said that they are simulated."""
+        """Return True if the cluster has identified itself as simulated."""
         return self.state is not None
 
     @property
@@ -72,55 +77,59 @@ class SimulationControl:
         return self._link.client.subscription.state
 
     def kill(self, node: int, lasts_s: int = 0) -> None:
-        """Switch node `node` off, for `lasts_s` seconds; 0: until `start`."""
+        """Power `node` off for `lasts_s` seconds, or until `start` if that is 0."""
         self._touch("kill", node, lasts_s)
 
     def start(self, node: int) -> None:
-        """Switch node `node` on."""
+        """Power `node` on."""
         self._touch("start", node)
 
     def set_input(self, node: int, pin: int, value: float) -> None:
-        """Set the part at `pin` of a node: a button to 1 (pressed) or 0, a slider to 0 to 1."""
+        """Set the input at `pin`: 1 (pressed) or 0 for a button, 0 to 1 for a slider."""
         self._touch("set_input", node, pin, value)
 
     def part(self, groups: Sequence[Sequence[int]]) -> None:
-        """Each node hears only the nodes of its own group; the collector hears all."""
+        """Partition the nodes into `groups`. The collector still receives from all of them."""
         self._act("part", [list(group) for group in groups])
 
     def heal(self) -> None:
-        """All nodes hear each other."""
+        """Remove the partition."""
         self._act("heal")
 
     def run_at(self, speed: float) -> None:
-        """Set the speed of the nodes' time: 1 is normal, 0 stops it."""
+        """Set the speed of simulated time: 1 is real time, 0 pauses it."""
         self._act("run_at", speed)
 
-    def _touch(self, what, node, *how):
+    def _touch(self, what, node, *args):
         if self.state is not None and node not in self.state.nodes:
             raise FaultError("there is no node %d" % node)
-        self._act(what, node, *how)
+        self._act(what, node, *args)
 
     def _act(self, *words):
         self._link.send(self._link.client.subscription.signed(ACT, json.dumps(words).encode()))
 
 
 class SimulationClock:
-    """A clock that follows the time of simulated nodes: it is slow or stands still as they do. So
-    no timeout passes meanwhile. `ours()`: ms of this computer, for real boards."""
+    """A clock that follows simulated time, so that no timeout fires while the nodes are paused.
+
+    Args:
+        ours: Returns the host's time in ms. With real boards, it is used unchanged.
+    """
 
     def __init__(self, ours: Callable[[], int]):
         self._ours = ours
         self._state: SimulationState | None = None
-        self._received_ms = 0  # when the state came, by `ours`
-        self._ahead_ms = 0  # of this clock, compared to the nodes' time
+        self._received_ms = 0  # when the state arrived, on the host's clock
+        self._ahead_ms = 0  # offset of this clock from simulated time
         self._last_ms = 0
 
     def synchronize(self, state: SimulationState | None) -> None:
-        """Take the newest state; None: there is none."""
+        """Adjust the clock to the newest state, if there is one."""
         if state is None or state is self._state:
             return
-        # After a restart of the nodes, or a gap in which this clock ran on without them (the
-        # host slept), continue from here. Waiting for them would take as long as the gap.
+        # After a restart of the simulation, or a gap in which this clock ran on alone (the host was
+        # suspended), continue from the current time. Waiting for the nodes to catch up would take
+        # as long as the gap.
         has_run_on = self._ours() - self._received_ms > HOLDS_MS
         if self._state is None or state.ms < self._state.ms or has_run_on:
             self._ahead_ms = self.now_ms() - state.ms
@@ -128,16 +137,16 @@ class SimulationClock:
         self._received_ms = self._ours()
 
     def now_ms(self) -> int:
-        """The time in ms; it never goes back."""
+        """Return monotonic time in ms."""
         ours_ms = self._ours()
         if self._state is None:
             return ours_ms
         since_ms = ours_ms - self._received_ms
-        there_ms = self._state.ms + min(since_ms, EVERY_MS) * self._state.speed
-        there_ms += max(0, since_ms - HOLDS_MS)
-        self._last_ms = max(self._last_ms, self._ahead_ms + int(there_ms))
+        simulated_ms = self._state.ms + min(since_ms, EVERY_MS) * self._state.speed
+        simulated_ms += max(0, since_ms - HOLDS_MS)
+        self._last_ms = max(self._last_ms, self._ahead_ms + int(simulated_ms))
         return self._last_ms
 
     def behind_ms(self) -> int:
-        """How far this clock is behind that of this computer."""
+        """Return how far this clock lags behind the host's."""
         return self._ours() - self.now_ms()

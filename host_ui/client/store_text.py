@@ -1,4 +1,4 @@
-"""The store (raft/kvstore.py) for people: keys, values and commands as text."""
+"""Parsing and formatting of the store's keys, values and commands (raft/kvstore.py)."""
 
 import json
 import re
@@ -25,33 +25,33 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.sessions import commands_offset
 
-Key = int | str  # its number or name
-Value = int | str | None  # None: nothing is there
+Key = int | str  # a number or a name
+Value = int | str | None  # None if the key does not exist
 
-# The changes of a key, and the function that makes the command.
+# {operation: the function that encodes its command}
 CHANGES = {"set": set_command, "add": add_command, "cas": cas_command, "delete": delete_command}
-# Entries that do not come from a client, in words.
+# Descriptions of the log entries that carry no client command.
 OWN_ENTRIES = {
     NOOP: "the first entry of a new leader",
     CONFIGURATION: "the members of the cluster",
     OPEN_SESSION: "a client opens a session",
-    METADATA: "cluster metadata: the channel, the app, which node serves the broker",
+    METADATA: "cluster metadata: the channel, the app, the active gateway",
 }
 _NOTHING = "nothing"
 
 
-# The contents.
+# Contents.
 
 
 def store_of(data: bytes) -> KeyValueStore:
-    """The store of the snapshot `data`, of any size. Raises ValueError."""
+    """Restore a store of any size from snapshot data. Raises ValueError if that is corrupt."""
     store = KeyValueStore(0xFFFF)
     store.restore(data)
     return store
 
 
 def contents(store: KeyValueStore) -> dict[Key, Value]:
-    """{key: value}, in order: first the keys with a number, then those with a name."""
+    """Return {key: value} in order: numeric keys first, then named keys."""
     return {key: store.values[key] for key in store.keys()}
 
 
@@ -59,7 +59,7 @@ def contents(store: KeyValueStore) -> dict[Key, Value]:
 
 
 def commands_of(kind, data):
-    """The commands of the state machine in an entry of the log."""
+    """Yield the state machine commands in a log entry."""
     if kind == COMMAND:
         yield data
     at = commands_offset(data)
@@ -69,7 +69,7 @@ def commands_of(kind, data):
 
 
 def parsed_command(command: bytes) -> tuple[str, Key, tuple] | None:
-    """(one of CHANGES, key, values) of a command; None if it is damaged."""
+    """Decode a command into (one of CHANGES, key, values); None if it is malformed."""
     parts = parse(command)
     if parts is None:
         return None
@@ -82,7 +82,7 @@ def parsed_command(command: bytes) -> tuple[str, Key, tuple] | None:
 
 
 def command_text(command: bytes) -> str:
-    """A command in words, or its bytes if it is damaged."""
+    """Describe a command, or show it in hexadecimal if it is malformed."""
     spelled = parsed_command(command)
     if spelled is None:
         return "command " + bytes(command).hex()
@@ -96,25 +96,34 @@ def command_text(command: bytes) -> str:
 
 
 def entry_text(kind: int, data: bytes) -> str:
-    """An entry of the log in words."""
+    """Describe a log entry."""
     commands = ", ".join(map(command_text, commands_of(kind, data)))
     return commands or OWN_ENTRIES.get(kind, "kind %d" % kind)
 
 
-# What people type and read.
+# User input and output.
 
 
 def read_key(text: str) -> Key:
-    """The key that a person has typed. Raises ValueError."""
+    """Parse a key typed by the user. Raises ValueError if it is invalid."""
     key = int(text) if re.fullmatch("[0-9]+", text) else text
     delete_command(key)
     return key
 
 
 def read_values(what: str, present: Value, *texts: str) -> list[Value]:
-    """The values of a change (one of CHANGES) from `texts` that a person or another client has
-    written. The key holds `present`, and keeps its type. In a missing key, digits become a
-    number. Raises ValueError."""
+    """Parse the operands of a write from text.
+
+    A key keeps the type of its current value. For a missing key, digits are parsed as an integer.
+
+    Args:
+        what: The operation, one of CHANGES.
+        present: The key's current value.
+        texts: The value, preceded by the expected value for a cas.
+
+    Raises:
+        ValueError: If an integer is required and the text is not one.
+    """
     names = ("expected value", "value")[-len(texts) :]
     return [_read(what, present, *one) for one in zip(names, texts, strict=False)]
 
@@ -128,40 +137,41 @@ def _read(what, present, name, text):
         return typed(0 if what == "add" else present, text)
     except ValueError:
         if present is None and what != "add":
-            return text  # signs that look like digits: ²
+            return text  # characters that only look like digits, such as ²
         why = "%s must be an integer%s, not “%s”%s"
-        there, mend = "", ""
+        reason, hint = "", ""
         if what != "add":
-            there, mend = ", as there is one (%d)" % present, ": for a string, delete the key first"
-        raise ValueError(why % (name, there, text, mend)) from None
+            reason = ", like the current value (%d)" % present
+            hint = ": for a string, delete the key first"
+        raise ValueError(why % (name, reason, text, hint)) from None
 
 
 def value_text(value: Value) -> str:
-    """A value, or the name of a key, in a sentence: 34, "on", nothing."""
+    """Format a value or a key's name for a message: 34, "on", nothing."""
     if value is None:
         return _NOTHING
     return printable(json.dumps(value, ensure_ascii=False))
 
 
 def key_text(key: Key) -> str:
-    """A key in a sentence."""
+    """Format a key for a message."""
     return "key %d" % key if isinstance(key, int) else value_text(key)
 
 
 def change_text(key: Key, before: Value, after: Value) -> str:
-    """How a key has changed, in words."""
+    """Describe how a key's value has changed."""
     if before == after:
         return "the key had this value already"
     return "%s: %s → %s" % (key_text(key), value_text(before), value_text(after))
 
 
 def shortened(text: str, most: int = 18) -> str:
-    """`text`, cut to `most` characters."""
+    """Truncate `text` to `most` characters, with an ellipsis."""
     return text if len(text) <= most else text[: most - 1] + "…"
 
 
 def read_integer(text, name):
-    """The number in `text`; `name` is for the error message. Raises ValueError."""
+    """Parse an integer. Raises ValueError with a message that refers to it as `name`."""
     try:
         return int(text)
     except ValueError:

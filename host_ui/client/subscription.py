@@ -1,48 +1,55 @@
-"""Keeps this host subscribed to a collector, which sends it all frames (collector.protocol)."""
+"""This host's subscription to the frames that a collector receives (collector.protocol)."""
 
 from raftnow.collector import protocol
 from raftnow.host_ui.client import simulated
 from raftnow.raft.auth import SecretRing
 
 EVERY_MS = 1000
-FIRST_EVERY_MS = 50  # until the collector answers: it may have just started
+FIRST_EVERY_MS = 50  # retry interval until the first response: the collector may be starting
 
 
 class Subscription:
-    """`secret`: the cluster's, in bytes. `name`: 4 bytes that no other client has. The caller sends
-    what `due` returns, and passes each datagram that arrives to `take`."""
+    """A sans-IO subscription: send what `due` returns, and pass received datagrams to `take`.
+
+    Args:
+        secret: The cluster secret.
+        name: 4 bytes that are unique among the collector's clients.
+    """
 
     def __init__(self, secret: bytes, name: bytes):
         self.name = name
-        self.last_seen_ms = None  # when the collector last answered; None: never
+        self.last_seen_ms = None  # the collector's last response; None before the first
         self.channel = None
-        self.lost = 0  # datagrams of the collector that did not arrive
-        self.rejected = 0  # how many of our frames it did not send
-        self.rejection = None  # why it rejected the last one, as a sentence
-        self.state = None  # of simulated nodes (host_ui.client.simulated)
-        self.denied = None  # why it rejects the subscription, as a sentence
+        self.lost = 0  # number of datagrams from the collector that were lost
+        self.rejected = 0  # number of our datagrams that it rejected
+        self.rejection = None  # message for the last rejection
+        self.state = None  # the latest SimulationState, if the nodes are simulated
+        self.denied = None  # message, if the subscription itself is rejected
         self._nonce = bytes(protocol.NONCE_SIZE)
-        self._number = 0  # of the last datagram that we signed
-        self._answered = 0  # of the last datagram that the collector answered
+        self._number = 0  # sequence number of the last datagram that we signed
+        self._answered = 0  # highest sequence number that the collector has acknowledged
         self._due_ms = 0
         self._ticks_ms = 0
         self._sequence = None
         self.use_secret(secret)
 
     def use_secret(self, secret: bytes) -> None:
-        """From now on, `secret` is the cluster's."""
+        """Switch to another cluster secret."""
         self._authenticator = protocol.authenticator(SecretRing(secret).discovery_key(0))
 
     def due(self, now_ms: int) -> list[bytes]:
-        """The datagrams to send now, so that the subscription does not end."""
+        """Return the datagrams to send now to keep the subscription alive."""
         if now_ms < self._due_ms:
             return []
         self._due_ms = now_ms + (FIRST_EVERY_MS if self.last_seen_ms is None else EVERY_MS)
         return [self.subscribe()]
 
     def take(self, datagram: bytes, now_ms: int) -> list[tuple[int, int, bytes, bytes]]:
-        """Take any datagram. Returns the frames in it, each as (collector's ticks in ms, RSSI in
-        dBm, MAC, frame)."""
+        """Process a received datagram, which may be untrusted.
+
+        Returns:
+            The frames in it, each as (collector's ticks in ms, RSSI in dBm, MAC address, frame).
+        """
         kind = protocol.kind_of(datagram)
         if kind == protocol.FRAMES:
             read = protocol.read_frames(datagram)
@@ -51,11 +58,11 @@ class Subscription:
                 return read[1]
         elif kind == protocol.WELCOME:
             read = protocol.read_welcome(self._authenticator, self.name, datagram)
-            # A lower number is a recorded datagram that somebody sends again.
+            # A number that does not increase indicates a replay.
             if read is not None and read[0] > self._answered:
                 self._answered, ticks_ms, self.channel, self._nonce = read
                 if ticks_ms < self._ticks_ms:
-                    self._sequence = None  # it restarted, and counts from 0 again
+                    self._sequence = None  # the collector restarted, and counts from 0 again
                 self._ticks_ms = ticks_ms
                 self.last_seen_ms = now_ms
                 self.denied = None
@@ -73,19 +80,21 @@ class Subscription:
         elif kind == protocol.PROVE and self.challenged(datagram):
             self._due_ms = now_ms
             if self.last_seen_ms is not None:
-                self.last_seen_ms = now_ms  # it forgot us while this host slept
+                self.last_seen_ms = now_ms  # the subscription expired while the host slept
         return []
 
     def _count_gap(self, sequence):
         last = sequence - 1 if self._sequence is None else self._sequence
-        # One that arrives late was counted as lost.
+        # A late datagram was already counted as lost.
         self.lost = max(0, self.lost + (sequence - last - 1 if sequence > last else -1))
         self._sequence = max(sequence, last)
 
     def challenged(self, datagram: bytes) -> bool:
-        """Take a PROVE datagram. It has a new nonce, which our next datagrams must contain to show
-        that we have the secret. True if the nonce is new: the collector ignored what we sent
-        before."""
+        """Handle a PROVE datagram, whose nonce our next datagrams must sign to authenticate.
+
+        Returns:
+            True if the nonce is new, which means that the collector ignored our earlier datagrams.
+        """
         nonce = datagram[-protocol.NONCE_SIZE :]
         if datagram != protocol.prove(self.name, nonce) or nonce == self._nonce:
             return False
@@ -93,16 +102,16 @@ class Subscription:
         return True
 
     def subscribe(self, stays: bool = True) -> bytes:
-        """A SUBSCRIBE datagram; without `stays`, it ends the subscription."""
+        """Build a SUBSCRIBE datagram; with `stays` false, it unsubscribes."""
         return self.signed(protocol.SUBSCRIBE, bytes([stays]))
 
     def send(self, frame: bytes) -> bytes:
-        """A SEND datagram that carries `frame`."""
+        """Build a SEND datagram that carries `frame`."""
         return self.signed(protocol.SEND, bytes(frame))
 
-    def signed(self, kind: int, said: bytes) -> bytes:
-        """A signed datagram of that `kind`, with the content `said`."""
+    def signed(self, kind: int, payload: bytes) -> bytes:
+        """Build a signed datagram of `kind` that carries `payload`."""
         self._number += 1
         return protocol.signed(
-            self._authenticator, kind, self.name, self._nonce, self._number, said
+            self._authenticator, kind, self.name, self._nonce, self._number, payload
         )

@@ -1,4 +1,4 @@
-"""The faults that go on at a moment, from the notes in the history. No Qt."""
+"""The injected faults that are active at a given time, derived from the history's notes."""
 
 from raftnow.host_ui.client.faults import LASTING, Fault, FaultError, parse
 from raftnow.host_ui.model.events import NOTE
@@ -7,7 +7,7 @@ from raftnow.host_ui.model.recording import FAULT
 
 
 def active_faults(model: Model, now_ms: float) -> dict[Fault, int]:
-    """{Fault: when it began, ms} of the faults that go on at `now_ms`."""
+    """Return {fault: start time in ms} of the faults that are active at `now_ms`."""
     found = {}
     for event in model.events:
         if event.kind != NOTE or not event.text.startswith(FAULT):
@@ -15,7 +15,7 @@ def active_faults(model: Model, now_ms: float) -> dict[Fault, int]:
         try:
             fault = parse(event.text.removeprefix(FAULT))
         except FaultError:
-            continue  # somebody has changed this recording
+            continue  # the recording has been edited
         found = {other: at_ms for other, at_ms in found.items() if not fault.ends(other)}
         if fault.kind == "kill" or fault.kind in LASTING:
             found[fault] = event.at_ms

@@ -1,4 +1,4 @@
-"""Copies dataclasses, much faster than `copy.deepcopy`: a recording needs many copies."""
+"""Fast copying of dataclasses: a history needs many copies, and `copy.deepcopy` is too slow."""
 
 from collections import deque
 from copy import copy
@@ -12,8 +12,7 @@ Record = TypeVar("Record", bound="DataclassInstance")
 
 
 def copied(record: Record) -> Record:
-    """A copy of the dataclass `record` that can change independently: its containers are copied,
-    and so are dataclasses in it that are not frozen."""
+    """Return an independent copy of a dataclass, including its containers and mutable dataclasses."""
     other = copy(record)
     for name in (one.name for one in fields(record)):
         value = getattr(record, name)
@@ -28,6 +27,6 @@ def copied(record: Record) -> Record:
 
 
 def _can_change(value):
-    """True for an instance of a dataclass that is not frozen."""
+    """Return True for an instance of a dataclass that is not frozen."""
     options = getattr(value, "__dataclass_params__", None)
     return options is not None and not options.frozen

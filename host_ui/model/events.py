@@ -1,4 +1,4 @@
-"""Events of the cluster in words, and the marks for frames in the topology view. No Qt."""
+"""Cluster events for the event log, and frame marks for the topology view."""
 
 from dataclasses import dataclass
 
@@ -9,14 +9,14 @@ COMMIT = "commit"
 REBOOT = "reboot"
 SILENT = "silent"
 BACK = "back"
-FAILURE = "app"  # a problem of a node's app
+FAILURE = "app"  # an error in a node's app
 ALARM = "alarm"
-NOTE = "note"  # from this host: the result of a command, or a fault that somebody caused
+NOTE = "note"  # added by this host: a command's result, or an injected fault
 
 
 @dataclass(slots=True, frozen=True)
 class Event:
-    """One event: its `kind`, its node (None: no node in particular), and a sentence."""
+    """One entry of the event log. `node` is None if it concerns no particular node."""
 
     at_ms: int
     kind: str
@@ -26,7 +26,7 @@ class Event:
 
 @dataclass(slots=True, frozen=True)
 class Mark:
-    """A frame that the topology view shows; `dst` None: it is for all nodes."""
+    """A frame as the topology view shows it. `dst` is None for a broadcast."""
 
     at_ms: int
     type: int
@@ -34,5 +34,5 @@ class Mark:
     dst: int | None
     seq: int
     term: int
-    loaded: bool  # AppendEntries: has entries; Ack: confirms new ones; Vote: yes
+    loaded: bool  # AppendEntries: has entries; Ack: reports progress; Vote: granted
     ours: bool

@@ -1,4 +1,4 @@
-"""Writes frames and notes as a CSV table."""
+"""CSV export of frames and notes."""
 
 import csv
 import datetime
@@ -15,7 +15,7 @@ _EPOCH = datetime.datetime(1970, 1, 1)
 
 
 def frames_csv(source: Recording | History) -> Iterator[bytes]:
-    """A line for each frame and note. The column `changes` has the entries in words."""
+    """Yield a header, then one CSV line per frame or note. `changes` describes the log entries."""
     first_ms = None
     yield _line(COLUMNS)
     for item in source.items():
@@ -28,7 +28,7 @@ def frames_csv(source: Recording | History) -> Iterator[bytes]:
 
 
 def _cell(cell):
-    """A spreadsheet would run a text that begins with one of these signs as a formula."""
+    """Format a cell, escaping strings that a spreadsheet would evaluate as a formula."""
     if isinstance(cell, list):
         return " ".join(map(str, cell))
     if not isinstance(cell, str):

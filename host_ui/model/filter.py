@@ -1,8 +1,8 @@
-"""The filter for events and frames, such as `type:vote node:4 term>3`. No Qt.
+"""The filter language for events and frames, such as `type:vote node:4 term>3`.
 
-All words of it must match. `name:value` matches a field that contains this text or is this number;
-`a,b` means a or b. `name>number` and `name<number` compare. `-` before a word means "not". A word
-without a name is searched for in the text of the line.
+All words must match. `name:value` matches a field that contains the string or equals the number;
+`a,b` means a or b. `name>number` and `name<number` compare. A leading `-` negates a word. A word
+without a field name is searched for in the text of the line.
 """
 
 import re
@@ -12,11 +12,19 @@ _WORD = re.compile(r"([a-z_]+)([:<>])(.*)", re.IGNORECASE)
 
 
 class FilterError(ValueError):
-    """This is not a filter; the text says what is wrong."""
+    """The filter has a syntax error; the message says which."""
 
 
 class Filter:
-    """`text`: the filter; `names`: the fields that it may use. Raises FilterError."""
+    """A parsed filter.
+
+    Args:
+        text: The filter expression.
+        names: The field names that it may use.
+
+    Raises:
+        FilterError: If `text` is invalid.
+    """
 
     def __init__(self, text: str, names: Iterable[str]):
         self.text = text
@@ -26,8 +34,13 @@ class Filter:
         return bool(self._tests)
 
     def matches(self, line: str, field: Callable[[str], object]) -> bool:
-        """True if it matches. `line`: the text of the event or frame; `field(name)`: a number, a
-        text, a list of them, or None if it has no such field."""
+        """Return True if an event or frame matches.
+
+        Args:
+            line: Its text.
+            field: Returns a field by name: a number, a string, a list of those, or None if there is
+                no such field.
+        """
         return all(test(line, field) for test in self._tests)
 
 
@@ -35,28 +48,28 @@ def _test(word, names):
     if word.startswith("-") and len(word) > 1:
         wanted = _test(word[1:], names)
         return lambda line, field: not wanted(line, field)
-    found = _WORD.fullmatch(word)
-    if found is None:
+    match = _WORD.fullmatch(word)
+    if match is None:
         return lambda line, field: word.lower() in line.lower()
-    name, how, value = found[1].lower(), found[2], found[3].lower()
+    name, operator, value = match[1].lower(), match[2], match[3].lower()
     if name not in names:
         raise FilterError(f"there is no field “{name}”, only {', '.join(names)}")
     if not value:
-        raise FilterError(f"write a number or a word after {name}{how}")
-    if how != ":" and not re.fullmatch("-?[0-9]{1,18}", value):
-        raise FilterError(f"{name}{how}{value}: write a number after {how}")
+        raise FilterError(f"write a number or a word after {name}{operator}")
+    if operator != ":" and not re.fullmatch("-?[0-9]{1,18}", value):
+        raise FilterError(f"{name}{operator}{value}: write a number after {operator}")
 
     def test(_, field):
         present = field(name)
         present = present if isinstance(present, list | tuple) else [present]
-        return any(_holds(how, one, wanted) for one in present for wanted in value.split(","))
+        return any(_holds(operator, one, wanted) for one in present for wanted in value.split(","))
 
     return test
 
 
-def _holds(how, present, wanted):
-    if how == ":":
+def _holds(operator, present, wanted):
+    if operator == ":":
         return wanted in present.lower() if isinstance(present, str) else str(present) == wanted
     if not isinstance(present, int):
         return False
-    return present > int(wanted) if how == ">" else present < int(wanted)
+    return present > int(wanted) if operator == ">" else present < int(wanted)

@@ -1,4 +1,4 @@
-"""Frames as text: in one line, or field by field; and a search. No Qt."""
+"""Formatting of frames, as one line or field by field, and searching for frames in a history."""
 
 from collections.abc import Callable, Iterator
 
@@ -34,13 +34,13 @@ from raftnow.raft.wire import FIELDS, HEADER_FIELDS, WITH_BYTES, WITH_ENTRIES
 _HEADER = [name for name, _, _ in HEADER_FIELDS[3:]]
 _BODIES = dict.fromkeys(field[0] for fields in FIELDS.values() for field in fields)
 _HELLO_STATES = dict(enumerate(("new", "ready", "joined", "lost")))
-# The names in `fields`, for filters and tables.
+# The field names that `fields` returns, for filters and tables.
 NAMES = ["type", "node", "way", "dropped", "rssi_dbm", "mac", "bytes", *_HEADER, *_BODIES]
 NAMES += ["entry", "entries", "changes", "data"]
 
 
 def member_name(member: int) -> str:
-    """A sender or receiver in words."""
+    """Format a sender or destination id."""
     if member == EVERYONE:
         return "all"
     if member >= FIRST_CLIENT_ID:
@@ -49,7 +49,7 @@ def member_name(member: int) -> str:
 
 
 def fields(received: ReceivedFrame) -> dict[str, object]:
-    """{one of NAMES: value} of a frame, and of how it was heard."""
+    """Return {one of NAMES: value} for a frame's fields and its reception metadata."""
     found: dict[str, object] = {
         "way": "sent" if received.ours else "received",
         "dropped": received.reason or "no",
@@ -74,20 +74,20 @@ def fields(received: ReceivedFrame) -> dict[str, object]:
 
 
 def line(received: ReceivedFrame) -> str:
-    """A frame in one line: sender, receiver, type, and the most important fields."""
+    """Format a frame as one line: sender, destination, type and the main fields."""
     if received.message is None:
         return "dropped: %s (%d bytes)" % (received.reason, len(received.frame))
     return described(received.message).replace("->", "→", 1)
 
 
 def described(message: Message) -> str:
-    """As `line`, in the ASCII of the simulator's scenarios: `2 -> 1  term 3  Ack 7`."""
+    """Format a message like `line`, but in the ASCII of scenarios: `2 -> 1  term 3  Ack 7`."""
     who = member_name(message.src), member_name(message.dst)
     return "%s -> %s  term %d  %s%s" % (*who, message.term, kind_of(message), _details(message))
 
 
 def kind_of(message: Message) -> str:
-    """The type in words. An AppendEntries is an Append, or without entries a Heartbeat."""
+    """Name the message's type. AppendEntries is "Append", or "Heartbeat" if it has no entries."""
     if message.type == APPEND:
         return "Append" if message.entries else "Heartbeat"
     if message.type == ACK:
@@ -134,13 +134,13 @@ def _details(message):
 
 
 def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
-    """(name, value in words, what it means) of each field."""
+    """Yield (name, formatted value, meaning) for each field of a frame."""
     message = received.message
     if message is None:
         yield "dropped", received.reason or "", "why this frame is ignored"
         return
     for name, _, meaning in (HEADER_FIELDS[1], *HEADER_FIELDS[3:], *FIELDS[message.type]):
-        yield name, _said(message, name), meaning
+        yield name, _field_text(message, name), meaning
     if message.type in WITH_ENTRIES:
         for index, (term, kind, data) in enumerate(message.entries, message.prev_index + 1):
             yield "entry %d" % index, entry_text(kind, data), "of term %d" % term
@@ -148,7 +148,7 @@ def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
         yield "data", message.data.hex(" "), "%d bytes" % len(message.data)
 
 
-def _said(message, name):
+def _field_text(message, name):
     value = getattr(message, name)
     if name == "operation" and message.type == ADMIN_REQUEST:
         return "%d  %s" % (value, ADMIN_TEXTS.get(value, "unknown request"))
@@ -166,10 +166,10 @@ def _said(message, name):
 
 
 class Search:
-    """Finds the newest `most` frames in `history` that match `filter`, up to a moment."""
+    """An incremental search for the newest `most` frames in `history` that match `filter`."""
 
     def __init__(self, history: History, filter: Filter, most: int = 500):
-        self.found = []  # (number, ReceivedFrame), the newest first
+        self.found = []  # (item number, ReceivedFrame), newest first
         self._history = history
         self._filter = filter
         self._most = most
@@ -177,7 +177,7 @@ class Search:
         self._rest = iter(())
 
     def go(self, number: int, more: Callable[[], bool]) -> None:
-        """Find frames up to item `number`; search as long as `more()` is true."""
+        """Update `found` with the matches up to item `number`, for as long as `more()` is true."""
         if self._top is None or not self._top <= number <= self._top + self._most:
             self.found = []
             self._rest = self._history.before(number)

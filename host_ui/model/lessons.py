@@ -1,10 +1,10 @@
-"""The lessons: recorded scenarios of the simulator with a question (docs/teaching.md). No Qt."""
+"""Lessons: recorded simulator scenarios that pause for a question (docs/teaching.md)."""
 
 from raftnow.host_ui.model.events import NOTE, Event
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import ANSWER, QUESTION
 
-# {name of the scenario: title}, from easy to difficult.
+# {scenario name: title}, in order of difficulty.
 LESSONS = {
     "split_vote": "Two nodes ask for votes at once",
     "minority_heals": "The leader is in the minority partition",
@@ -14,14 +14,18 @@ LESSONS = {
     "figure_8": "Figure 8: an old entry on three of five nodes",
 }
 
-_SLOWLY = -4  # steps of the player's speed: 20 times slower than real time
+_SLOWLY = -4  # speed steps of the player: 20 times slower than real time
 
 
 class Lesson:
-    """The scenario `name`, which `player` shows. It pauses at the question until the user has
-    answered Yes or No. Then it goes on, and shows the right answer.
+    """A lesson that plays the scenario `name` in `player`.
 
-    `number`: the position in LESSONS, from 1 on; 0: another scenario. `following`: the next lesson.
+    Playback pauses at the question until the user answers Yes or No, then continues to the answer.
+
+    Attributes:
+        number: The position in LESSONS, from 1; 0 for any other scenario.
+        following: The name of the next lesson, or None.
+        guessed: The user's answer, or None.
     """
 
     def __init__(self, name: str, player: Player):
@@ -49,12 +53,12 @@ class Lesson:
         return self._question if self.guessed is None else None
 
     def guess(self, word: str) -> None:
-        """The user says `word`: Yes or No."""
+        """Record the user's answer, Yes or No, and resume playback."""
         self.guessed = word
         self._player.playing = True
 
     def hold(self) -> bool:
-        """Pause if the scenario has reached its question; True if it just has."""
+        """Pause if playback has reached the unanswered question. Return True if so."""
         question = self._open_question
         if question is None or self._player.at_ms < question.at_ms:
             return False
@@ -64,7 +68,7 @@ class Lesson:
 
     @property
     def text(self) -> tuple[str, str]:
-        """The text of this moment: (the answer in one word, the rest); "" if there is none yet."""
+        """The text to show now: (the one-word answer, the rest). Either may still be empty."""
         if question := self._open_question:
             return "", question.text.removeprefix(QUESTION)
         if not self.guessed:

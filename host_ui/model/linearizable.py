@@ -1,21 +1,21 @@
-"""Checks whether the answers that clients got from the store are linearizable.
+"""A linearizability checker for histories of client operations on the store.
 
-Linearizable (Herlihy & Wing, 1990) means: there is an order of all operations that explains every
-answer, and each operation took effect between its call and its return. If that is true for each
-key alone, it is true for the whole history, so each key is checked alone. The search of Wing
-and Gong (1993) tries each operation that may have been next. As Lowe (2017) proposed, it remembers
-the states that it has seen. After `states_max` states, it gives up, and the key is "undecided".
+A history is linearizable (Herlihy & Wing, 1990) if some total order of its operations explains
+every response, with each operation taking effect between its call and its return. Linearizability
+is compositional, so each key is checked separately. The search of Wing and Gong (1993) tries each
+operation that could come next, and memoises visited states as proposed by Lowe (2017). After
+`states_max` states it gives up, and reports the key as "undecided".
 
-An operation with an indeterminate result may take effect at any time after its call, or never. One
-that was rejected had no effect. MISMATCH, OVERFLOW and NOT_AN_INTEGER are answers of the state
-machine, so they also tell something about the value.
+An indeterminate operation may take effect at any time after its call, or never. A rejected one had
+no effect. MISMATCH, OVERFLOW and NOT_AN_INTEGER come from the state machine, so they also constrain
+the value.
 
-A stale read may return any older state. But until it restarts, a node never goes back to an older
-state than in the read before.
+A stale read may return any earlier state, but the stale reads from one node must be monotonic until
+it restarts.
 
-A history as text:
+The text form of a history:
 
-    # called and returned (us), client, operation, key, arguments, result
+    # call and return time (us), client, operation, key, arguments, result
     1000 2500 viewer set 3 34 committed
     1200 - cli cas 3 34 35 indeterminate
     4000 4700 cli cas 3 34 36 mismatch
@@ -23,8 +23,8 @@ A history as text:
     7000 7900 viewer read all lease = 0=0 1=0 2=0 3=33 4=0
     8000 8100 viewer read all stale 2/7 = 0=0 1=0 2=0 3=34 4=0
 
-`no 17`: rejected, with that code of raft/message.py. `stale 2/7`: node 2 answered, after its
-seventh start. Values are 34, "text" as in JSON, or nothing.
+`no 17` means rejected with that code (raft/message.py). `stale 2/7` is a stale read from node 2
+after its seventh boot. A value is an integer, a JSON string, or `nothing`.
 """
 
 from collections import defaultdict
@@ -59,14 +59,21 @@ _CODE_WORDS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """One operation of a client, and its answer.
+    """One client operation and its response.
 
-    `client`: one word. `kind`: set, add, cas, delete or read. `arguments`: the value of a set, the
-    number of an add, the expected and the new value of a cas. `key`: None: a read of the whole
-    store. `code` (raft/message.py): if it is INDETERMINATE, `returned_us` is None; from REJECTED
-    on, the operation had no effect. `value`: the result of a read; {key: value} for the whole
-    store. Values are int, str, or None for a missing key. With `level` STALE, `node` is the one
-    that answered, and `boot` counts its restarts.
+    Attributes:
+        client: The client's name, one word.
+        kind: set, add, cas, delete or read.
+        key: The key, or None for a read of the entire store.
+        arguments: (value,) for set, (delta,) for add, (expected, new) for cas.
+        called_us: The time of the call.
+        returned_us: The time of the return; None if `code` is INDETERMINATE.
+        code: The result code (raft/message.py). From REJECTED upwards, the operation had no effect.
+        value: The result of a read: an int, a str, or None for a missing key; {key: value} for the
+            entire store.
+        level: The consistency level of a read.
+        node: For a stale read, the node that responded.
+        boot: For a stale read, that node's boot count.
     """
 
     client: str
@@ -83,7 +90,7 @@ class Operation:
 
     @property
     def store(self) -> dict[Key, Value]:
-        """The result of a read of the whole store."""
+        """The result of a read of the entire store."""
         assert isinstance(self.value, dict)
         return self.value
 
@@ -111,7 +118,7 @@ class Operation:
 
 @dataclass(slots=True)
 class OperationHistory:
-    """`operations` in any order, on a store that was new at first."""
+    """Operations, in any order, on a store that started in its initial state."""
 
     operations: list[Operation] = field(default_factory=list)
 
@@ -121,13 +128,13 @@ class OperationHistory:
 
 @dataclass(slots=True)
 class NonLinearizable:
-    """No order explains the answers for `key`, up to the return of the last of `operations`."""
+    """A counterexample: the history of `key` has no linearization once the last operation returns."""
 
     key: Key
     operations: list[Operation]
 
     def lines(self) -> Iterator[str]:
-        """The explanation, line by line."""
+        """Yield the explanation, line by line."""
         yield "key %s: no order explains all answers, up to the last of these:" % value_text(
             self.key
         )
@@ -137,7 +144,7 @@ class NonLinearizable:
 
 @dataclass(slots=True)
 class Verdict:
-    """`violations`: at most one for each key. `undecided`: keys with too many states."""
+    """The result of a check: at most one violation per key, and the keys that hit the state limit."""
 
     violations: list[NonLinearizable] = field(default_factory=list)
     undecided: list[Key] = field(default_factory=list)
@@ -148,7 +155,7 @@ class Verdict:
         return not self.violations and not self.undecided
 
     def lines(self) -> Iterator[str]:
-        """What is wrong, line by line."""
+        """Yield a report of violations and undecided keys, line by line."""
         for violation in self.violations:
             yield from violation.lines()
         for key in self.undecided:
@@ -156,7 +163,7 @@ class Verdict:
 
 
 def check(history: OperationHistory, states_max: int = STATES_MAX) -> Verdict:
-    """Check `history`; `states_max`: for each key."""
+    """Check `history` for linearizability, visiting at most `states_max` states per key."""
     verdict = Verdict()
     first = KeyValueStore().values
     for key, operations in by_key(history).items():
@@ -176,7 +183,7 @@ def check(history: OperationHistory, states_max: int = STATES_MAX) -> Verdict:
 
 
 def by_key(history: OperationHistory) -> dict[Key, list[Operation]]:
-    """The operations on each key. A read of the whole store counts as a read of each key."""
+    """Group the operations by key. A read of the entire store counts as a read of every key."""
     reads = [one for one in history.operations if one.key is None]
     found = {key: [] for read in reads for key in read.store}
     for one in history.operations:
@@ -189,8 +196,10 @@ def by_key(history: OperationHistory) -> dict[Key, list[Operation]]:
 
 
 def value_after(kind: str, arguments: tuple, present: object) -> tuple[object, int]:
-    """(value, code) after a change of a key with the value `present`. The rules are those of
-    raft/kvstore.py, without its limit of size."""
+    """Return (new value, result code) of a write to a key whose value is `present`.
+
+    This is the sequential specification: the rules of raft/kvstore.py, without its size limit.
+    """
     if kind == "set":
         return arguments[0], COMMITTED
     if kind == "delete":
@@ -208,7 +217,7 @@ _IMPOSSIBLE = object()
 
 @dataclass(slots=True, eq=False)
 class _Step:
-    """An operation for the search. `returned` is inf if it may never take effect."""
+    """An operation prepared for the search. `returned` is inf if it is indeterminate."""
 
     operation: Operation
     called: float
@@ -227,13 +236,12 @@ class _Step:
 
     @property
     def asked(self) -> tuple:
-        """The same for operations that differ only in their times."""
+        """A signature that is equal for operations that differ only in their times."""
         o = self.operation
         return o.kind, o.arguments, o.code, o.value
 
     def after(self, value: object) -> object:
-        """The value of the key after this operation, if it was `value` before; _IMPOSSIBLE if the
-        client would have got another answer."""
+        """Apply this operation to `value`; return _IMPOSSIBLE if the response would have differed."""
         asked = self.operation
         if asked.kind == "read":
             return value if value == asked.value else _IMPOSSIBLE
@@ -246,15 +254,16 @@ class _Step:
 
 
 class _Search:
-    """Searches an order of `steps` on a key that has `value` at first.
+    """A depth-first search for a linearization of `steps` on a key that starts with `value`.
 
-    `ok`: True if there is one, False if not, None after too many `states`. `stuck`: the return that
-    no order can explain.
+    A state is (at, value, early, seen, used). The first `at` steps, in order of return, are
+    linearized, and so are those in `early`, which return later. `seen` counts the linearized reads
+    in each chain of stale reads. `used` holds the indeterminate writes that have taken effect.
 
-    The search is depth first. A state is (at, value, early, seen, used). The first `at` steps are
-    done, in the order of their returns, and also those in `early`, which return later. `seen`: how
-    many of each line of stale reads are done. `used`: the changes with an indeterminate result that
-    took effect.
+    Attributes:
+        ok: True if a linearization exists, False if not, None if the state limit was reached.
+        states: The number of states visited.
+        stuck: The index in `ends` of the return that no linearization gets past.
     """
 
     def __init__(self, steps: list[_Step], value: object, states_max: int):
@@ -269,7 +278,7 @@ class _Search:
         self.ok = self._run(value, states_max)
 
     def _under_way(self, steps: list[_Step]) -> list[list[_Step]]:
-        """For each return: the steps that were called before it, and do not return earlier."""
+        """For each return, list the steps that were called before it and do not return earlier."""
         calls = sorted((s for s in steps if not s.stale), key=attrgetter("called"))
         found, now, called = [], [], 0
         for end in self.ends:
@@ -290,8 +299,8 @@ class _Search:
             if at == len(self.ends):
                 return True
             self.stuck = max(self.stuck, at)
-            # A state that has used fewer of the indeterminate changes can do everything that this
-            # one can.
+            # Prune: a visited state that used a subset of these indeterminate writes dominates this
+            # one.
             before = tried[at, value, early, seen]
             if any(one <= used for one in before):
                 continue
@@ -303,8 +312,7 @@ class _Search:
         return False
 
     def _pass(self, at: int, value: object, early: frozenset, seen: Sequence[int]) -> tuple:
-        """Do all steps that fit `value` and do not change it: there is no reason to do them
-        later."""
+        """Greedily linearize all read-only steps that match `value`: deferring them never helps."""
         seen = list(seen)
         for number, line in enumerate(self._lines):
             while seen[number] < len(line) and line[seen[number]].fits(value):
@@ -323,11 +331,11 @@ class _Search:
         return at, early, tuple(seen)
 
     def _next(self, at: int, value: object, early: frozenset, seen: tuple, used: frozenset) -> list:
-        """The states after one more change, the most likely one last."""
+        """Return the states after one more write, the most likely one last."""
         choices = {}
         for step in self._open[at]:
             if step.changes and step not in early and step not in used:
-                # Of the same changes, only try the one that returns first.
+                # Among identical writes, try only the one that returns first.
                 choices.setdefault(step.asked, step)
         found = []
         for step in reversed(choices.values()):
@@ -340,7 +348,7 @@ class _Search:
 
 
 def _lines(stale: Iterable[_Step]) -> list[list[_Step]]:
-    """Stale reads of one node between two restarts; each ended before the next one began."""
+    """Split stale reads into chains of non-overlapping reads from the same node and boot."""
     lines = defaultdict(list)
     for step in stale:
         of_node = lines[step.operation.node, step.operation.boot]

@@ -1,9 +1,9 @@
-"""The log of a node as far as we know it: the term of each entry. No Qt.
+"""A node's log as inferred from its frames: the term of each entry.
 
-Terms never go down along a log, so it is enough to keep the index at which each term begins. Two
-rules of §5.3 tell more than the frames alone. If two logs have an entry with the same index and
-term, all entries before it are the same, too (Log Matching). And a follower deletes only entries
-that conflict with those of its leader.
+Terms never decrease along a log, so it is enough to store the index at which each term starts. Two
+rules of §5.3 allow inferences beyond the frames. If two logs have an entry with the same index and
+term, all preceding entries are identical too (Log Matching). And a follower deletes only entries
+that conflict with its leader's.
 """
 
 from bisect import bisect_right
@@ -15,9 +15,13 @@ RUNS_MAX = 64
 
 @dataclass(slots=True, frozen=True)
 class ObservedLog:
-    """The terms of the entries `first` to `last`. `runs`: (index, term) where each term begins, in
-    ascending order. Entry 0, of term 0, comes before the first real one. An ObservedLog never
-    changes.
+    """The terms of the entries `first` to `last`, run-length encoded and immutable.
+
+    Entry 0, of term 0, precedes the first real entry.
+
+    Attributes:
+        runs: (first index, term) of each term, in ascending order.
+        last: The index of the last known entry.
     """
 
     runs: list[tuple[int, int]]
@@ -30,7 +34,7 @@ class ObservedLog:
 
     @classmethod
     def segment(cls, prev: int, prev_term: int, terms: Sequence[int] = ()) -> "ObservedLog":
-        """The entry `prev`, and after it entries of `terms`, as in an AppendEntries."""
+        """Build the segment of an AppendEntries: entry `prev`, followed by entries of `terms`."""
         runs = [(prev, prev_term)]
         for index, term in enumerate(terms, prev + 1):
             if term != runs[-1][1]:
@@ -42,13 +46,13 @@ class ObservedLog:
         return self.runs[0][0]
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; None: there is none, or it is not known."""
+        """Return the term of the entry at `index`, or None if it is absent or unknown."""
         if not self.first <= index <= self.last:
             return None
         return self.runs[bisect_right(self.runs, index, key=lambda run: run[0]) - 1][1]
 
     def up_to(self, last: int) -> "ObservedLog | None":
-        """This log without the entries after `last`; None if nothing is left."""
+        """Return this log truncated after index `last`, or None if nothing is left."""
         if last >= self.last:
             return self
         if last < self.first:
@@ -56,7 +60,7 @@ class ObservedLog:
         return ObservedLog([run for run in self.runs if run[0] <= last], last)
 
     def with_segment(self, segment: "ObservedLog") -> "ObservedLog":
-        """This log, once it is known that it contains `segment` of a leader's log."""
+        """Return this log updated with the knowledge that it contains a leader's `segment`."""
         runs, last = list(segment.runs), segment.last
         start, term = runs[0]
         if start >= self.first and self.term_at(last) == runs[-1][1]:
@@ -64,14 +68,14 @@ class ObservedLog:
         if self.term_at(start) == term:
             runs[:1] = [run for run in self.runs if run[0] <= start]
         elif self.last < start and self.term_at(self.last) == term:
-            runs[:1] = self.runs  # all entries between are of the same term
+            runs[:1] = self.runs  # all entries in between have the same term
         if self.last > last and self.term_at(last) == runs[-1][1]:
             runs += [run for run in self.runs if run[0] > last]
             last = self.last
         return ObservedLog(runs[-RUNS_MAX:], last)
 
     def ending(self, index: int, term: int) -> "ObservedLog":
-        """This log, once its node has stated that its last entry is `index`, of `term`."""
+        """Return this log updated with the knowledge that its last entry is `index`, of `term`."""
         log = self.with_segment(ObservedLog([(index, term)], index)).up_to(index)
         assert log is not None  # it contains `index`
         return log

@@ -1,7 +1,8 @@
-"""What a user can do to a node, such as kill it. The history notes it. No Qt.
+"""User actions on a node, such as killing it, and their notes in the history.
 
-From a click to a simulated node: `NodeActions.do`, `FaultInjector.do` (host_ui.client.faults),
-`SimulationControl.kill` (host_ui.client.simulated), a datagram, `SimulatedCollector` (tools/demo).
+The path from a click to a simulated node: `NodeActions.do`, `FaultInjector.do`
+(host_ui.client.faults), `SimulationControl.kill` (host_ui.client.simulated), a datagram,
+`SimulatedCollector` (tools/demo).
 """
 
 from raftnow.host_ui.client.client import Client
@@ -13,8 +14,13 @@ from raftnow.host_ui.model.timeline import Live
 
 
 class NodeActions:
-    """Acts on the cluster of `client`, and notes it in `history`. `simulated`: a
-    host_ui.client.simulated.SimulationControl; false if the nodes are real."""
+    """Fault injection on behalf of a user interface.
+
+    Args:
+        history: Receives a note for each fault that takes effect.
+        client: The cluster's client.
+        simulated: A host_ui.client.simulated.SimulationControl; falsy if the nodes are real.
+    """
 
     def __init__(self, history: Live, client: Client, simulated=None):
         self._history = history
@@ -23,8 +29,7 @@ class NodeActions:
         self._begun: dict[Fault, list[Command]] = {}
 
     def offers(self, node: int, is_gone: bool, now_ms: int) -> dict[str, tuple[str, str]]:
-        """The actions for node `node`: {name: (label, the fault in words)}. `is_gone`: the node
-        is silent."""
+        """Return the actions for `node` as {name: (label, fault text)}. `is_gone`: it is silent."""
         power = "Restart", "reboot %d"
         if self._simulated:
             power = ("Start again", "start %d") if is_gone else ("Kill", "kill %d")
@@ -35,7 +40,7 @@ class NodeActions:
         return offers | {"split": self._split(node, now_ms)}
 
     def _split(self, node: int, now_ms: int) -> tuple[str, str]:
-        """Split the node off from the others, or bring it back to them."""
+        """Return the action that partitions the node from the others, or reconnects it."""
         apart = self._split_off(now_ms)
         label = "Reconnect" if node in apart else "Split off"
         apart ^= {node}
@@ -45,28 +50,28 @@ class NodeActions:
         return label, "partition " + " / ".join(" ".join(map(str, sorted(s))) for s in sides)
 
     def _split_off(self, now_ms):
-        """The nodes that are split off."""
+        """Return the nodes that are partitioned off."""
         faults = active_faults(self._history.model, now_ms)
         return set(next((f.groups[0] for f in faults if f.kind == "partition"), ()))
 
     def do(self, fault: Fault, now_ms: int) -> None:
-        """Begin `fault`. Raises FaultError."""
+        """Inject `fault`. Raises FaultError if that is not possible."""
         if self._simulated and fault == Fault("heal"):
             self._simulated.heal()
         self._begun[fault] = self._injector.do(fault, now_ms)
         self.tick(now_ms)
 
     def part(self, groups: list[list[int]], now_ms: int) -> None:
-        """From now on, each simulated node hears only the nodes of its own group."""
+        """Partition the simulated nodes into `groups`."""
         assert self._simulated is not None, "real boards cannot be partitioned this way"
         self._simulated.part(groups)
         between = " / ".join(" ".join(map(str, sorted(group))) for group in groups)
         self._note("partition %s for 600 s" % between, now_ms)
 
     def tick(self, now_ms: int) -> None:
-        """Note the faults that nodes have begun."""
+        """Add a note for each fault that has taken effect."""
         for fault, commands in list(self._begun.items()):
-            # A node that does not answer may have begun it, too.
+            # A node that does not respond may have applied it too.
             has_begun = not commands or any(
                 c.state in (DONE, STATE_INDETERMINATE) for c in commands
             )

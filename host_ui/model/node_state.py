@@ -1,4 +1,4 @@
-"""What the frames of a node say about it. No Qt."""
+"""The state of one node, as its frames report it."""
 
 from dataclasses import dataclass, field
 
@@ -7,22 +7,22 @@ from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.raft.names import ROLE_NAMES
 
-# {NodeState.role_name: its sign in tables}
+# {NodeState.role_name: its symbol in tables}
 ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "follower": "●"}
 ROLE_SIGNS |= {"learner": "○", None: "·"}
 
 
 @dataclass(slots=True)
 class NodeState:
-    """One node. None in a field: not known."""
+    """The last known state of a node. A field is None while it is unknown."""
 
     node_id: int
     last_seen_ms: int
     silent: bool = False
     role: int | None = None
-    votes: bool = True  # False: it is a learner, which has no vote
+    votes: bool = True  # False for a learner
     term: int | None = None
-    vote: int | None = None  # in `term`; NOBODY: it has not voted
+    vote: int | None = None  # in `term`; NOBODY if it has not voted
     leader: int | None = None
     log: ObservedLog | None = None
     last_index: int | None = None
@@ -30,23 +30,23 @@ class NodeState:
     commit_index: int | None = None
     applied_index: int | None = None
     digest: int | None = None
-    store: dict[Key, Value] | None = None  # after entry `values_index`
+    store: dict[Key, Value] | None = None  # as of entry `values_index`
     values_index: int | None = None
     changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
     heap: int | None = None  # bytes free
     uptime_s: int | None = None
     rssi: int | None = None  # dBm, at the collector
-    leader_rssi: int | None = None  # dBm, how this node receives the leader
+    leader_rssi: int | None = None  # dBm, of the leader's frames at this node
     incarnation: int | None = None
     epoch: int | None = None
     seq: int | None = None
-    count: int = 0  # how many frames it has sent, modulo 256
+    count: int = 0  # its frame counter, modulo 256
     frames: int = 0
-    missed: int = 0  # frames that it has sent and this host has not heard
-    wear: dict[str, int] | None = None  # how worn its flash is: firmware.health.counts
-    app: str | None = None  # the file that runs; empty: none
-    complaint: str | None = None  # what is wrong with the app; empty: nothing
-    percent: int | None = None  # how much of the next app has arrived; None: none is being sent
+    missed: int = 0  # frames that it sent and this host did not receive
+    wear: dict[str, int] | None = None  # flash wear counters (firmware.health.counts)
+    app: str | None = None  # file name of the running app; empty if there is none
+    complaint: str | None = None  # the app's error; empty if there is none
+    percent: int | None = None  # progress of an incoming app; None if there is no transfer
 
     @property
     def role_name(self) -> str | None:
@@ -56,18 +56,21 @@ class NodeState:
 
     @property
     def outdated(self) -> bool:
-        """True if the node has applied more entries than we see in `store`."""
+        """True if the node has applied more entries than `store` reflects."""
         if self.store is None or self.values_index is None:
             return False
         stated = self.applied_index
         if self.role == LEADER:
-            # It applies at once what it commits, and only states the commit index.
+            # A leader applies entries as soon as it commits them, and reports only its commit
+            # index.
             stated = self.commit_index
         return stated is not None and stated > self.values_index
 
 
 def counted(received: int, known: int) -> str:
-    """`4 of 5 nodes` if one is silent, else `5 nodes`. There may be more nodes that were already
-    off when we began to listen."""
+    """Format a node count: `4 of 5 nodes` if one is silent, otherwise `5 nodes`.
+
+    Nodes that have been down since this host started listening are not counted.
+    """
     number = str(known) if received == known else "%d of %d" % (received, known)
     return number + (" node" if known == 1 else " nodes")

@@ -1,4 +1,4 @@
-"""Chooses the moment that is shown: now, or one of the past, like a video player. No Qt."""
+"""Playback control: selects the point in a history to show, like a video player."""
 
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.model import Model
@@ -9,36 +9,41 @@ REAL_TIME = SPEEDS.index(1)
 
 
 class Player:
-    """Plays `history`. `live`: it is still growing, and the player starts at its end; else it is a
-    recording, and the player starts at its beginning."""
+    """A player for `history`.
+
+    Args:
+        history: The history to play.
+        live: True if it is still growing; playback then starts at its end. A recording starts at
+            its beginning.
+    """
 
     def __init__(self, history: History, live: bool):
         self.history = history
-        self.follows = live  # True: the history is still growing
+        self.follows = live  # True if the history is still growing
         self.playing = True
         self._speed = REAL_TIME
         self._cursor = None if live else Cursor(history)  # None while live
-        self._at_ms = history.first_ms  # the moment that is shown, if not live
+        self._at_ms = history.first_ms  # the playback position, unless live
         self._clock_ms = None
 
     @property
     def live(self) -> bool:
-        """True if the newest moment is shown."""
+        """True if the player shows the present."""
         return self._cursor is None
 
     @property
     def model(self) -> Model:
-        """The state of the cluster at that moment."""
+        """The cluster's state at the playback position."""
         return self.history.model if self._cursor is None else self._cursor.model
 
     @property
     def at_ms(self) -> float:
-        """The moment that is shown, ms. Slow motion needs fractions."""
+        """The playback position in ms; fractional, for slow motion."""
         return self.history.last_ms if self.live else self._at_ms
 
     @property
     def number(self) -> int:
-        """The number of the last item before that moment."""
+        """The number of the last item before the playback position."""
         return self.history.count if self._cursor is None else self._cursor.number
 
     @property
@@ -52,7 +57,7 @@ class Player:
         return "%g× faster" % self.speed if self.speed > 1 else "%g× slower" % (1 / self.speed)
 
     def advance(self, clock_ms: int) -> None:
-        """Play on, up to the time `clock_ms` of the computer."""
+        """Advance playback to the host's time `clock_ms`."""
         passed_ms = 0 if self._clock_ms is None else clock_ms - self._clock_ms
         self._clock_ms = clock_ms
         if self.live or not self.playing:
@@ -65,7 +70,7 @@ class Player:
                 self.go_live()
 
     def toggle(self) -> None:
-        """Pause, or play on from the moment that is shown. A recording at its end starts again."""
+        """Pause or resume. A recording that has reached its end restarts."""
         if self.live:
             self._leave()
         elif not self.playing and not self.follows and self._at_ms >= self.history.last_ms:
@@ -73,21 +78,20 @@ class Player:
         self.playing = not self.playing
 
     def go(self, at_ms: float) -> None:
-        """Show the moment `at_ms`. If it was playing, it plays on from there."""
+        """Seek to `at_ms`, without pausing or resuming."""
         if self.live:
             self._leave()
         self._to(at_ms)
 
     def step(self, items: int) -> None:
-        """Pause, and go forward by so many items; back if negative."""
+        """Pause, and step forward by `items`, or backward if it is negative."""
         cursor = self._cursor or self._leave()
         self.playing = False
         cursor.step(items)
         self._at_ms = cursor.at_ms
 
     def jump(self, back: bool = False) -> Event | None:
-        """Go to the next event, or with `back` to the previous one, and pause. Returns the event,
-        or None if there is none."""
+        """Seek to the next event (the previous one if `back`), pause, and return it, or None."""
         event = self.history.next_event(self.at_ms, back)
         if event is not None:
             self.go(event.at_ms)
@@ -95,7 +99,7 @@ class Player:
         return event
 
     def go_live(self) -> None:
-        """Go to the end, and follow it if the history is still growing."""
+        """Seek to the end, and follow it if the history is still growing."""
         if self.follows:
             self.playing = True
             self._speed = max(self._speed, REAL_TIME)
@@ -104,7 +108,7 @@ class Player:
             self._to(self.history.last_ms)
 
     def change_speed(self, steps: int) -> None:
-        """Play faster, or slower if negative. To be slower than real time, leave the live end."""
+        """Speed up by `steps`, or slow down if negative. Slow motion leaves live mode."""
         self._speed = max(0, min(self._speed + steps, len(SPEEDS) - 1))
         if self.live and self.speed > 1:
             self._speed = REAL_TIME

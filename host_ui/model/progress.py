@@ -1,4 +1,4 @@
-"""The steps of a change until all nodes have it. No Qt."""
+"""The progress of a write, from the leader's log until all nodes have applied it."""
 
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.model.model import Model
@@ -7,12 +7,12 @@ from raftnow.raft.message import LEADER
 
 
 def _applied(node: NodeState) -> int:
-    """A leader applies at once what it commits, and only states the commit index."""
+    """Return the applied index. A leader applies on commit, and reports only its commit index."""
     return (node.commit_index if node.role == LEADER else node.applied_index) or 0
 
 
 def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:
-    """The steps in order: (text, True if `command` has reached it, as far as `model` knows)."""
+    """Return the stages in order, each as (label, whether `model` shows that it was reached)."""
     index, term = command.log_index, command.log_term
     nodes = model.nodes.values()
     voters = sum(node.votes for node in nodes)

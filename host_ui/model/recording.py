@@ -1,20 +1,20 @@
-"""Recordings: a file with all frames that a host heard, to show everything again later.
+"""Recordings: files with all frames that a host received, for later replay.
 
-A file has lines of JSON. In the first one, `cluster` is the hash of the cluster's name. `wall_ms`
-plus a time in the recording is Unix time:
+The format is JSON Lines. In the header line, `cluster` is the hash of the cluster's name, and
+`wall_ms` is the offset from the recording's times to Unix time:
 
     {"raftnow": "recording 2", "cluster": 34463, "wall_ms": 1700000000000}
 
-Each other line is a frame, with the fields of a `ReceivedFrame`, or a note of this host:
+Every other line is a frame, with the fields of a `ReceivedFrame`, or a note from this host:
 
     {"at_ms": 5000, "frame": "2001...", "rssi": -61, "mac": "020000000007"}
     {"at_ms": 5010, "frame": "2001...", "ours": true}
     {"at_ms": 5020, "frame": "2001...", "rssi": -61, "mac": "020000000007", "reason": "tag"}
     {"at_ms": 5030, "node": 3, "text": "fault: mute 3"}
 
-A recording contains no secret, and its frames are decrypted. So you can give it away, and anybody
-can open it; at first, only its owner may read the file. Frames that were not authentic have a
-`reason`. Damaged lines are skipped.
+A recording does not contain the secret, and its frames are decrypted, so it can be shared and
+anyone can open it. The file is created readable only by its owner. Dropped frames have a `reason`.
+Corrupt lines are skipped.
 """
 
 import json
@@ -34,17 +34,17 @@ VERSION = "recording 2"
 HEADER_MAX = 1000  # bytes
 MS_MAX = 1 << 46  # 2,000 years: datetime cannot show much later times
 
-# How some notes begin: a fault that somebody caused, the question and the answer of a lesson.
+# Prefixes of special notes: an injected fault, and a lesson's question and answer.
 FAULT, QUESTION, ANSWER = "fault: ", "Question: ", "Answer: "
 
 
 class RecordingError(UserError):
-    """A recording cannot be read or written; the text says why and what to do."""
+    """A recording cannot be read or written; the message says why and what to do."""
 
 
 @dataclass(slots=True, frozen=True)
 class Note:
-    """A note of this host among the events."""
+    """An event added by this host rather than derived from a frame."""
 
     at_ms: int
     node: int | None
@@ -52,7 +52,7 @@ class Note:
 
 
 Item = ReceivedFrame | Note
-# The fields that a recording contains of a ReceivedFrame and of a Note.
+# The recorded fields of a ReceivedFrame and of a Note.
 _FRAME_FIELDS = {
     "at_ms": int,
     "frame": bytes,
@@ -66,12 +66,12 @@ _NOTE = {"at_ms": int, "node": int, "text": str}
 
 
 def header(cluster: int, wall_ms: int) -> bytes:
-    """The first line of a file."""
+    """Encode the header line of a recording."""
     return _line({"raftnow": VERSION, "cluster": cluster, "wall_ms": wall_ms})
 
 
 def pack(item: Item) -> bytes:
-    """The line of a `ReceivedFrame` or a `Note`."""
+    """Encode a `ReceivedFrame` or a `Note` as one line."""
     values = {}
     for name in _NOTE if isinstance(item, Note) else _FRAME_FIELDS:
         value = getattr(item, name)
@@ -85,13 +85,13 @@ def _line(values):
 
 
 class Unpacker:
-    """Reads the lines of a recording of `cluster` (the hash of its name)."""
+    """A decoder for the lines of a recording. `cluster` is the hash of the cluster's name."""
 
     def __init__(self, cluster: int):
         self._codec = Codec(cluster, _Trusted(), 0, 0)
 
     def unpack(self, line: bytes) -> Item:
-        """The reverse of `pack`. Raises ValueError for a damaged line."""
+        """Decode a line from `pack`. Raises ValueError if it is corrupt."""
         try:
             values = json.loads(line)
             types = _NOTE if "text" in values else _FRAME_FIELDS
@@ -107,7 +107,7 @@ class Unpacker:
         except (AttributeError, KeyError, TypeError, RecursionError) as error:
             raise ValueError("not a line of a recording") from error
         if not 0 <= item.at_ms < MS_MAX:
-            raise ValueError("no time")
+            raise ValueError("the time is out of range")
         if isinstance(item, ReceivedFrame) and item.reason is None:
             message = Message()
             item.reason = self._codec.decode(item.frame, len(item.frame), message)
@@ -116,7 +116,7 @@ class Unpacker:
 
 
 class _Trusted(SecretRing):
-    """Replaces a secret ring: frames were already checked and decrypted when they were heard."""
+    """A secret ring that accepts everything: recorded frames are already verified and decrypted."""
 
     def __init__(self):
         self.secret_number = 0  # and no secrets
@@ -129,8 +129,11 @@ class _Trusted(SecretRing):
 
 
 class RecordingWriter:
-    """Creates the file `path`, and writes `chunks` (bytes). Raises RecordingError, also if the file
-    exists."""
+    """A writer that creates the file `path` and starts it with `chunks`.
+
+    Raises:
+        RecordingError: If the file exists or cannot be written.
+    """
 
     def __init__(self, path: str, chunks: Iterable[bytes] = ()):
         self.path = path
@@ -141,7 +144,7 @@ class RecordingWriter:
 
     @contextmanager
     def _explained(self):
-        """Turn errors of the disk into a RecordingError."""
+        """Convert an OSError into a RecordingError."""
         try:
             yield
         except FileExistsError:
@@ -157,14 +160,21 @@ class RecordingWriter:
             self._file.flush()
 
     def close(self) -> None:
-        """Close the file. May raise RecordingError, but the file is closed."""
+        """Close the file. It is closed even if this raises RecordingError."""
         with self._explained():
             self._file.close()
 
 
 class Recording:
-    """The recording in the file `path`, open for reading. `cluster` and `wall_ms`: see above.
-    Raises RecordingError if it is not a recording."""
+    """A recording file, open for reading.
+
+    Attributes:
+        cluster: The hash of the cluster's name.
+        wall_ms: The offset from the recording's times to Unix time.
+
+    Raises:
+        RecordingError: If the file cannot be read or is not a recording.
+    """
 
     def __init__(self, path: str):
         self.path = path
@@ -175,7 +185,7 @@ class Recording:
             self.cluster = int(values["cluster"])
             self.wall_ms = int(values["wall_ms"])
             if not 0 <= self.wall_ms < MS_MAX:
-                raise ValueError("no time")
+                raise ValueError("the time is out of range")
         except OSError as error:
             raise RecordingError("cannot read %s: %s" % (path, error.strerror)) from error
         except (KeyError, TypeError, ValueError, OverflowError) as error:
@@ -203,7 +213,7 @@ class Recording:
         self._file.close()
 
     def lines(self) -> Iterator[tuple[bytes, Item]]:
-        """Yield each line that is not damaged, and its item. Time does not go back."""
+        """Yield (line, item), skipping lines that are corrupt or go back in time."""
         self._file.seek(self._start)
         unpacker, since_ms = Unpacker(self.cluster), 0
         for line in self._file:
@@ -216,5 +226,5 @@ class Recording:
                 yield line, item
 
     def items(self) -> Iterator[Item]:
-        """Yield all items that are not damaged."""
+        """Yield all valid items."""
         return (item for _, item in self.lines())

@@ -1,4 +1,4 @@
-"""The roles of each node over time. No Qt."""
+"""The role history of each node."""
 
 from collections import deque
 
@@ -7,12 +7,16 @@ from raftnow.host_ui.model.events import SILENT
 from raftnow.host_ui.model.model import SILENT_MS, Model
 from raftnow.host_ui.model.recording import Item
 
-CHANGES_MAX = 4000  # role changes, for each node
+CHANGES_MAX = 4000  # role changes kept per node
 
 
 class Roles:
-    """`lanes`: {node: [(since when in ms, role, term)]}. Role None: not known; SILENT: the node
-    was not heard."""
+    """The roles of all nodes over time.
+
+    Attributes:
+        lanes: {node: [(start time in ms, role, term)]}. The role is None while it is unknown, and
+            SILENT while the node is silent.
+    """
 
     SILENT = -1
 
@@ -21,14 +25,14 @@ class Roles:
         self._event_count = 0
 
     def take(self, model: Model, item: Item) -> None:
-        """Note what `model` says after it has taken `item`. Call this for each item."""
+        """Record the roles in `model` after it has processed `item`. Call this for each item."""
         for event in model.events_after(self._event_count):
-            if event.kind == SILENT:  # the silence was noticed then, and began earlier
+            if event.kind == SILENT:  # the silence began SILENT_MS before it was detected
                 self._note(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
         self._event_count = model.event_count
         message = item.message if isinstance(item, ReceivedFrame) else None
         node = message and model.nodes.get(message.src)
-        if node and not node.silent:  # a frame that was recorded before does not count
+        if node and not node.silent:  # a replayed frame does not count
             self._note(node.node_id, item.at_ms, node.role, node.term)
 
     def _note(self, node, at_ms, role, term):

@@ -1,5 +1,4 @@
-"""The topology view of a cluster as plain data: the viewer and the web UI in a browser draw it. No
-Qt."""
+"""The topology view as plain data, which both the viewer and the web UI draw."""
 
 from typing import Any, NamedTuple
 
@@ -22,10 +21,10 @@ from raftnow.raft.message import (
 from raftnow.raft.settings import Settings
 
 APART_MS = 1000  # two leaders for a shorter time are normal after an election
-REPLACED_MS = 300  # after so long without a frame, a replaced leader counts as silent
-ELECTION = Settings()  # the default timeouts of nodes
+REPLACED_MS = 300  # a replaced leader counts as silent after this long without a frame
+ELECTION = Settings()  # the nodes' default timeouts
 
-# The shape of a node shows its role, also without colour or text.
+# A node's shape shows its role, independently of colour and text.
 LEADS, FOLLOWS, STANDS, GONE, UNKNOWN = "square", "circle", "triangle", "cross", "plain"
 _SHAPES = {LEADER: LEADS, FOLLOWER: FOLLOWS, CANDIDATE: STANDS, PRE_CANDIDATE: STANDS}
 
@@ -34,19 +33,19 @@ _SIGNS |= {FORWARD: "change", RESULT: "change"}
 
 
 def sign_of(mark: Mark) -> str:
-    """The kind of a frame in the topology view, one of host_ui.viewer.moving_marks.SIGNS."""
+    """Return the frame's symbol in the topology view, one of host_ui.viewer.moving_marks.SIGNS."""
     if mark.type == APPEND:
         return "entry" if mark.loaded else "heartbeat"
     return _SIGNS.get(mark.type, "other")
 
 
-# The parts that a user can drag: smallest and largest value.
+# {kind of part that the user can drag: (minimum, maximum)}
 RANGES = {"slider": (0.0, 1.0), "thermometer": (-10.0, 50.0)}
-_AUDIBLE_HZ = range(20, 5000)  # of a buzzer; the PWM of a lamp is faster
+_AUDIBLE_HZ = range(20, 5000)  # a buzzer's range; a lamp's PWM is faster
 
 
 def label_of(part: dict[str, Any]) -> str:
-    """The text beside a part (see SceneNode)."""
+    """Return the label to draw beside a part (see SceneNode)."""
     if part["kind"] == "thermometer":
         return f"{part['value']:.1f}°"
     if part.get("hz") in _AUDIBLE_HZ and part["level"]:
@@ -55,12 +54,14 @@ def label_of(part: dict[str, Any]) -> str:
 
 
 class SceneNode(NamedTuple):
-    """One node. `crowned`: it is the leader of the newest term. `word`: its role in words.
-    `parts`: what is at the pins of a simulated node:
+    """One node in the topology view.
 
-        {"kind": "lamp", "pin": 2, "level": 0.5, "hz": 440}     0 to 1; hz: only with PWM
-        {"kind": "lights", "pin": 5, "colours": [[255, 0, 0]]}  red, green, blue, perhaps white
-        {"kind": "button", "pin": 0, "value": 1}                1: it is pressed
+    `crowned` is True for the leader of the highest term, and `word` names the role. `parts` lists
+    what is attached to the pins of a simulated node:
+
+        {"kind": "lamp", "pin": 2, "level": 0.5, "hz": 440}     0 to 1; hz only with PWM
+        {"kind": "lights", "pin": 5, "colours": [[255, 0, 0]]}  RGB or RGBW
+        {"kind": "button", "pin": 0, "value": 1}                1 while pressed
         {"kind": "slider", "pin": 34, "value": 0.5}             0 to 1
         {"kind": "thermometer", "pin": 4, "value": 21.5}        degrees Celsius
     """
@@ -74,9 +75,14 @@ class SceneNode(NamedTuple):
 
 
 class Scene(NamedTuple):
-    """`groups`: nodes of different groups do not hear each other; empty: there is one group.
-    `waits`: how long the nodes have heard no leader, from 0 to 1, the longest election timeout;
-    None: not known. From `may_campaign` on, a node may ask for votes."""
+    """The topology view at one point in time.
+
+    Attributes:
+        groups: The sides of a partition; empty if there is none.
+        waits: The time since the last heartbeat, as a fraction (0 to 1) of the longest election
+            timeout; None if it is unknown.
+        may_campaign: The value of `waits` from which a node may campaign.
+    """
 
     nodes: dict[int, SceneNode]
     groups: list[list[int]]
@@ -86,17 +92,19 @@ class Scene(NamedTuple):
 
 
 class SceneBuilder:
-    """Builds the Scene of each moment. It remembers faults from one moment to the next."""
+    """A builder of Scenes that keeps track of faults from one Scene to the next."""
 
     def __init__(self) -> None:
         self.groups: list[list[int]] = []
         self._now_ms = 0.0
-        self._off: dict[int, float] = {}  # {node: since when it has no power, ms}
+        self._off: dict[int, float] = {}  # {node: when it lost power, in ms}
         self._whole_ms = 0.0  # when all nodes last followed one leader
 
     def show(self, model: Model, now_ms: float, parts: dict | None = None) -> Scene:
-        """The Scene of `model` at `now_ms`. `parts`: {node: what is at its pins; None: it has no
-        power}, if the nodes are simulated."""
+        """Build the Scene of `model` at `now_ms`.
+
+        For simulated nodes, `parts` is {node: its parts, or None if it is powered off}.
+        """
         self._now_ms = now_ms
         self._detect_faults(model, parts or {})
         nodes = {node: self._seen(model, node, (parts or {}).get(node)) for node in model.nodes}
@@ -106,8 +114,11 @@ class SceneBuilder:
         return Scene(nodes, self.groups, model.leader(), waits)
 
     def _detect_faults(self, model, parts):
-        """Find the nodes that are split off or have no power. Faults that this host has caused are
-        known at once. Others show when nodes follow different leaders."""
+        """Find the nodes that are partitioned or powered off.
+
+        Faults injected by this host are known at once. Other partitions are detected when nodes
+        follow different leaders.
+        """
         now_ms = self._now_ms
         faults = active_faults(model, now_ms)
         self._off = {n: at_ms for f, at_ms in faults.items() if f.kind == "kill" for n in f.nodes}
@@ -125,7 +136,7 @@ class SceneBuilder:
             split[-1] += set(model.node_ids()).difference(*split)
 
     def is_gone(self, node: NodeState) -> bool:
-        """True if `node` is silent, or known to have no power."""
+        """Return True if `node` is silent or known to be powered off."""
         off_ms = self._off.get(node.node_id)
         if node.silent or off_ms is not None and node.last_seen_ms - off_ms < REPLACED_MS:
             return True

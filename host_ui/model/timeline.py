@@ -1,8 +1,8 @@
-"""Keeps what was heard, so that the state at any moment can be shown: live, or from a recording.
+"""The history of a cluster, live or recorded, from which any past state can be rebuilt.
 
-`History` keeps all items as the lines of a recording (host_ui/model/recording.py), and from time to
-time a copy of the model. A `Cursor` shows the state at one moment: it starts with the last copy
-before that moment, and lets it take the items in between.
+`History` stores all items as recording lines (host_ui/model/recording.py), plus periodic
+checkpoints of the model. A `Cursor` rebuilds the state at a given time by replaying items from the
+preceding checkpoint.
 """
 
 import time
@@ -29,14 +29,14 @@ from raftnow.raft.auth import cluster_hash
 
 KEEP_MS = 600_000
 LINES_MAX = 250_000  # of about 200 bytes each
-COPY_EVERY = 1000  # items; more when there are many copies
+COPY_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
 COPIES_MAX = 250  # of about 200 KB each
 EVENTS_MAX = 100_000
 
 
 @dataclass(slots=True)
 class Copy:
-    """The `model` as it was after item `number`, at `at_ms`."""
+    """A checkpoint: the `model` after item `number`, at `at_ms`."""
 
     model: Model
     number: int
@@ -44,20 +44,23 @@ class Copy:
 
 
 class History:
-    """What was heard of `cluster` (the hash of its name) since `start_ms`. `model`: the newest
-    state. `roles`: those of the nodes, over time.
+    """The frames and notes of a cluster since `start_ms`. Items are numbered from 1.
 
-    Items have numbers, from 1 on. `wall_ms` plus a time in the history is Unix time.
+    Attributes:
+        cluster: The hash of the cluster's name.
+        wall_ms: The offset from the history's times to Unix time.
+        model: The newest state.
+        roles: The nodes' roles over time.
     """
 
     def __init__(self, cluster: int, wall_ms: int, start_ms: int):
         self.cluster = cluster
         self.wall_ms = wall_ms
         self.model = Model()
-        self.copies = [Copy(Model(), 0, start_ms)]  # older items than the first are forgotten
+        self.copies = [Copy(Model(), 0, start_ms)]  # items before the first checkpoint are evicted
         self.events = deque(maxlen=EVENTS_MAX)
         self.roles = Roles()
-        self.count = 0  # items, also those that are forgotten
+        self.count = 0  # total items, including evicted ones
         self._lines = []
         self._unpacker = Unpacker(cluster)
         self._copy_every = COPY_EVERY
@@ -66,16 +69,16 @@ class History:
 
     @property
     def first_ms(self) -> int:
-        """The earliest moment that can be shown."""
+        """The earliest time that can be shown."""
         return self.copies[0].at_ms
 
     @property
     def last_ms(self) -> int:
-        """The latest moment."""
+        """The latest time that can be shown."""
         return self._last_ms
 
     def read(self, seconds: float | None = None) -> bool:
-        """Read for so long (None: to the end). True if all is read."""
+        """Load items for up to `seconds` (None for no limit). Return True once all are loaded."""
         return True
 
     def _append(self, line, item):
@@ -96,35 +99,33 @@ class History:
         self._event_count = self.model.event_count
 
     def written(self) -> Iterator[bytes]:
-        """Yield the content of a recording of all that is kept, in chunks."""
+        """Yield a recording of all retained items, in chunks."""
         yield header(self.cluster, self.wall_ms)
         yield b"".join(self._lines)
 
     def items(self) -> Iterator[Item]:
-        """Yield all items that are kept."""
+        """Yield all retained items."""
         return map(self._unpacker.unpack, self._lines)
 
     def item(self, number: int) -> Item:
-        """The item with that number, which must not be forgotten yet."""
+        """Return item `number`, which must not have been evicted."""
         return self._unpacker.unpack(self._lines[number - self.copies[0].number - 1])
 
     def before(self, number: int) -> Iterator[tuple[int, Item]]:
-        """Yield (number, item) from `number` back, the newest first."""
-        while number > self.copies[0].number:  # meanwhile, more may be forgotten
+        """Yield (number, item) backwards, starting at `number`."""
+        while number > self.copies[0].number:  # more may be evicted during the iteration
             yield number, self.item(number)
             number -= 1
 
     def next_event(self, at_ms: float, back: bool = False) -> Event | None:
-        """The first event after `at_ms`, or with `back` the last one before; None if there is
-        none."""
+        """Return the first event after `at_ms` (the last one before it if `back`), or None."""
         bisect = bisect_left if back else bisect_right
         position = bisect(self.events, at_ms, key=lambda event: event.at_ms) - back
         return self.events[position] if 0 <= position < len(self.events) else None
 
 
 class Live(History):
-    """What is heard of `cluster` (its name) since `now_ms`. Older items than `keep_ms` are
-    forgotten."""
+    """The growing history of the cluster named `cluster`. Items older than `keep_ms` are evicted."""
 
     def __init__(self, cluster: str, now_ms: int, keep_ms: int = KEEP_MS):
         wall_ms = max(0, time.time_ns() // 1_000_000 - now_ms)
@@ -132,40 +133,47 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
-        self._is_deaf = False  # True: no node is heard
-        self._back = ""  # the note for when nodes are heard again
+        self._is_deaf = False  # True while no node is reachable
+        self._back = ""  # the note to add when nodes are reachable again
 
     @property
     def last_ms(self) -> int:
         return max(self._last_ms, self._now_ms)
 
     def record(self, path: str) -> RecordingWriter:
-        """Create the file `path`, and record in it what is kept and what follows. The caller closes
-        it. Raises RecordingError; so may all methods that take items from then on."""
+        """Record the retained items and all later ones to the new file `path`.
+
+        Returns:
+            The writer, which the caller must close.
+
+        Raises:
+            RecordingError: If the file cannot be written. From then on, any method that adds items
+                may raise it too.
+        """
         self._writers.append(RecordingWriter(path, self.written()))
         return self._writers[-1]
 
     def follow(self, link: Link, now_ms: int) -> None:
-        """Take what `link` has heard since the last call. Add a note if no node is heard."""
+        """Poll `link` and add its frames. Add a note when contact with the nodes is lost or back."""
         self.take(link.poll())
         self.tick(now_ms)
         diagnosis = link.diagnosis()
         if self._is_deaf != bool(diagnosis):
             self._is_deaf = bool(diagnosis)
             self.note(now_ms, None, diagnosis or self._back)
-            self._back = "the collector is heard again" if link.silence() else "nodes are heard"
+            self._back = "the collector is online again" if link.silence() else "nodes are online"
 
     def take(self, frames: Iterable[ReceivedFrame]) -> None:
-        """Take frames."""
+        """Append frames."""
         for received in frames:
             self._take(received)
 
     def note(self, at_ms: int, node: int | None, text: str) -> None:
-        """Add a note of this host."""
+        """Append a note from this host."""
         self._take(Note(at_ms, node, text))
 
     def tick(self, now_ms: int) -> None:
-        """As `Model.tick`."""
+        """Advance the time, like `Model.tick`."""
         self._now_ms = max(self._now_ms, now_ms)
         self.model.tick(self._now_ms)
         self._take_events()
@@ -180,7 +188,7 @@ class Live(History):
         self._forget()
 
     def _forget(self):
-        """Forget the oldest items, up to the next copy of the model."""
+        """Evict the oldest items, one checkpoint interval at a time."""
         copies = self.copies
         while len(copies) > 1 and (
             self._last_ms - copies[1].at_ms > self._keep_ms or len(self._lines) > LINES_MAX
@@ -192,7 +200,7 @@ class Live(History):
 
 
 class Replay(History):
-    """The history in `recording`, a Recording. Call `read` to read it."""
+    """The history in a Recording. Call `read` to load it."""
 
     def __init__(self, recording: Recording):
         first = next(recording.items(), None)
@@ -210,14 +218,14 @@ class Replay(History):
 
 
 def load_history(path: str) -> Replay:
-    """The history in the recording `path`, completely read. Raises RecordingError."""
+    """Load the entire recording at `path`. Raises RecordingError if it cannot be read."""
     history = Replay(Recording(path))
     history.read()
     return history
 
 
 def apply(model: Model, item: Item) -> None:
-    """Let `model` take an item."""
+    """Apply a frame or a note to `model`."""
     if isinstance(item, Note):
         model.note(item.at_ms, item.node, item.text)
     else:
@@ -225,7 +233,7 @@ def apply(model: Model, item: Item) -> None:
 
 
 class Cursor:
-    """One moment of `history`: `model` as it was at `at_ms`, after the first `number` items."""
+    """A position in `history`: `model` is the state at `at_ms`, after the first `number` items."""
 
     def __init__(self, history: History):
         self._history = history
@@ -235,7 +243,7 @@ class Cursor:
         self.model, self.number, self.at_ms = copy.model.copy(), copy.number, copy.at_ms
 
     def go(self, at_ms: float) -> None:
-        """Go to the moment `at_ms`, or to the nearest one in the history."""
+        """Seek to `at_ms`, clamped to the history's range."""
         history = self._history
         at_ms = max(history.first_ms, min(at_ms, history.last_ms))
         nearest = history.copies[bisect_right(history.copies, at_ms, key=lambda c: c.at_ms) - 1]
@@ -250,7 +258,7 @@ class Cursor:
         self.model.tick(int(at_ms))
 
     def step(self, items: int) -> None:
-        """Go forward by so many `items`, or back if negative."""
+        """Step forward by `items`, or backward if it is negative."""
         history = self._history
         first = history.copies[0].number
         wanted = max(first, min(self.number + items, history.count))

@@ -1,13 +1,13 @@
-"""Checks from the frames alone whether the cluster keeps Raft's invariants. No Qt, clock or socket.
+"""The trace checker: verifies Raft's invariants from frames alone, with no Qt, clock or socket.
 
-`TraceChecker.take` takes frames, live, from a recording or from the simulator, and returns alarms.
-Each authentic frame says something that stays true for ever: for whom its sender votes in a term,
-or which entry is at an index of its log. An alarm is two frames that contradict each other. So it
-does not matter in which order frames arrive, or whether somebody sends a recorded frame again. Only
-the terms of a node are compared in the order in which it sent them, (epoch, seq).
+`TraceChecker.take` consumes frames (live, recorded or simulated) and returns alarms. Each authentic
+frame makes claims that stay true forever, such as whom its sender voted for in a term, or which
+entry is at an index of its log. An alarm is a pair of frames that contradict each other, so
+reordered and replayed frames do no harm. Only a node's terms are compared in the order in which it
+sent them, by (epoch, seq).
 
-The simulator checks the same invariants (tools/sim/checks.py), and sees the state of all nodes. The
-checker only knows the frames that were heard. Its memory is bounded.
+The simulator checks the same invariants (tools/sim/checks.py) with access to the state of all
+nodes. This checker sees only the frames that were received, and its memory is bounded.
 """
 
 from collections import deque
@@ -54,40 +54,40 @@ from raftnow.raft.message import (
     identity,
 )
 
-KEPT = 512  # the newest claims of each sort
+KEPT = 512  # claims retained per table
 ALARMS_MAX = 100
 
 
 @dataclass(slots=True)
 class TraceChecker:
-    """The claims of nodes so far, each with the Source of its frame."""
+    """The nodes' claims so far, each with the Source of its frame."""
 
     leaders: dict[int, tuple[int, Source]] = field(default_factory=dict)  # by term
     votes: dict[tuple[int, int], tuple[int, Source]] = field(default_factory=dict)  # (term, voter)
-    # (index, term): (term of the entry before it, kind, data)
+    # {(index, term): (term of the preceding entry, kind, data)}
     entries: dict[tuple[int, int], tuple[tuple[int, int, bytes], Source]] = field(
         default_factory=dict
     )
-    # (term of a leader, index): term of the entry in its log
+    # {(leader's term, index): term of the entry in its log}
     held: dict[tuple[int, int], tuple[int, Source]] = field(default_factory=dict)
-    # term of a leader: the highest commit index that it has stated
+    # {leader's term: the highest commit index that it has reported}
     commits: dict[int, tuple[int, Source]] = field(default_factory=dict)
-    # index: (term of the entry, lowest term in which it is known to be committed)
+    # {index: (term of the entry, lowest term in which it is known to be committed)}
     committed: dict[int, tuple[int, int, Source]] = field(default_factory=dict)
     states: dict[int, tuple[int, Source]] = field(default_factory=dict)  # applied index: digest
-    # (client, request): the highest index that clients knew when the read began
+    # {(client, request): the highest index confirmed to any client when the read started}
     reads: dict[tuple[int, int], tuple[int, Source]] = field(default_factory=dict)
-    confirmed: tuple[int, Source] | None = None  # the highest index that a client knows
+    confirmed: tuple[int, Source] | None = None  # the highest index confirmed to a client
     terms: dict[int, tuple[int, Source]] = field(default_factory=dict)  # node: its last term
     now_ms: int = 0
     frames: int = 0
-    missed: int = 0  # frames that nodes sent, and that were not heard
+    missed: int = 0  # frames that nodes sent and this host did not receive
     alarms: deque[Alarm] = field(default_factory=lambda: deque(maxlen=ALARMS_MAX))
     broken: dict[str, str] = field(default_factory=dict)  # invariant: the text of its last alarm
-    alarm_count: int = 0  # also of alarms that are forgotten
+    alarm_count: int = 0  # total, including evicted alarms
 
     def take(self, received: ReceivedFrame) -> Sequence[Alarm]:
-        """Take one frame; return the alarms that it raises, each contradiction once."""
+        """Check one frame and return the new alarms. Each contradiction is reported once."""
         message = received.message
         if message is None or message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
             return ()
@@ -97,12 +97,12 @@ class TraceChecker:
         before = self.alarm_count
         if message.src >= FIRST_CLIENT_ID:
             if message.type == POLL and message.level != STALE and message.part == STORE:
-                # A repeated read keeps its number: what counts is what was known the first time.
+                # A retransmitted read keeps its number, and its first transmission counts.
                 self.reads.setdefault((message.src, message.request), self.confirmed or (0, source))
                 _bound(self.reads)
             return ()
         if message.incarnation == 0:
-            # A node without identity, which does not count (docs/protocol.md, node identity).
+            # Ignore a node that has no identity yet (docs/protocol.md, node identity).
             return ()
         self.frames += 1
         self._is_in(message.term, source)
@@ -112,7 +112,7 @@ class TraceChecker:
         return list(self.alarms)[-new:] if new else ()
 
     def _is_in(self, term, source):
-        """The term of a node never goes down. Also count the frames that were missed."""
+        """Check that a node's term never decreases, and count missed frames."""
         known, last = self.terms.setdefault(source.who, (term, source))
         if not last.before(source):
             return
@@ -145,7 +145,7 @@ class TraceChecker:
             before = entry[0]
 
     def _snapshot(self, message, source):
-        """Only a leader sends it, and its last entry is committed (§7)."""
+        """Only a leader sends a snapshot, and its last entry is committed (§7)."""
         self._leads(message.term, source)
         self._has(message.term, message.last_index, message.last_term, source)
         self._is_committed(message.last_index, message.last_term, message.term, source)
@@ -160,7 +160,7 @@ class TraceChecker:
             self._votes(message.term, source, candidate)
 
     def _status(self, message, source):
-        """The state of a node: it must agree with its other frames."""
+        """Check a node's reported state against its other frames."""
         if message.role == LEADER:
             self._leads(message.term, source)
         self._applied(message, source)
@@ -193,13 +193,15 @@ class TraceChecker:
 
     # Comparing claims.
 
-    def _claim(self, name, book, key, value, source, text):
-        """Note in `book` that `key` has `value`, for ever; return True if that is new. Another
-        value than before breaks the invariant `name`; `text(value)` is for the alarm."""
-        known = book.get(key)
+    def _claim(self, name, claims, key, value, source, text):
+        """Record in `claims` that `key` permanently has `value`. Return True if the key is new.
+
+        A conflicting value violates the invariant `name`; `text(value)` describes it in the alarm.
+        """
+        known = claims.get(key)
         if known is None:
-            book[key] = (value, source)
-            _bound(book)
+            claims[key] = (value, source)
+            _bound(claims)
         elif known[0] != value:
             self._clash(name, Claim(text(known[0]), known[1]), Claim(text(value), source))
         return known is None
@@ -233,44 +235,44 @@ class TraceChecker:
         return "after one of term %d: %s" % (before, what)
 
     def _has(self, term, index, entry_term, source):
-        """The leader of `term` has an entry of `entry_term` at `index`."""
+        """Record that the leader of `term` has an entry of `entry_term` at `index`."""
 
         def text(entry_term):
             return _held_text(term, index, entry_term)
 
         if self._claim(APPEND_ONLY, self.held, (term, index), entry_term, source, text):
-            there = self.committed.get(index)
-            if there is not None and there[1] < term and there[0] != entry_term:
-                self._lacks(index, there, term, entry_term, source)
+            recorded = self.committed.get(index)
+            if recorded is not None and recorded[1] < term and recorded[0] != entry_term:
+                self._lacks(index, recorded, term, entry_term, source)
             stated = self.commits.get(term)
             if stated is not None and index <= stated[0]:
                 self._is_committed(index, entry_term, term, stated[1])
 
-    def _lacks(self, index, there, term, entry_term, source):
-        one = Claim(_commit_text(index, there[0]), there[2])
+    def _lacks(self, index, recorded, term, entry_term, source):
+        one = Claim(_commit_text(index, recorded[0]), recorded[2])
         self._clash(COMPLETENESS, one, Claim(_held_text(term, index, entry_term), source))
 
     def _commits(self, term, index, source):
-        """The leader of `term` says that all up to `index` is committed."""
+        """Record that the leader of `term` has committed up to `index`."""
         stated = self.commits.get(term)
         if stated is not None and index <= stated[0]:
             return
         self.commits[term] = (index, source)
         _bound(self.commits)
         if stated is not None:
-            there = self.held.get((term, index))
-            if there is not None and there[0] != term:
-                one = Claim(_held_text(term, index, there[0]), there[1])
+            recorded = self.held.get((term, index))
+            if recorded is not None and recorded[0] != term:
+                one = Claim(_held_text(term, index, recorded[0]), recorded[1])
                 text = "commits up to entry %d in term %d, by counting copies" % (index, term)
                 self._clash(COMMIT_RULE, one, Claim(text, source))
         first = max(1 if stated is None else stated[0] + 1, index - KEPT)
         for at in range(first, index + 1):
-            there = self.held.get((term, at))
-            if there is not None:
-                self._is_committed(at, there[0], term, source)
+            recorded = self.held.get((term, at))
+            if recorded is not None:
+                self._is_committed(at, recorded[0], term, source)
 
     def _is_committed(self, index, entry_term, term, source):
-        """The entry of `entry_term` at `index` is committed, in `term` at the latest."""
+        """Record that the entry of `entry_term` at `index` was committed no later than `term`."""
         known = self.committed.get(index)
         if known is None:
             self.committed[index] = (entry_term, term, source)
@@ -285,9 +287,9 @@ class TraceChecker:
             return
         for later, (_, leader_source) in self.leaders.items():
             if later > term:
-                there = self.held.get((later, index))
-                if there is not None and there[0] != entry_term:
-                    self._lacks(index, self.committed[index], later, there[0], leader_source)
+                recorded = self.held.get((later, index))
+                if recorded is not None and recorded[0] != entry_term:
+                    self._lacks(index, self.committed[index], later, recorded[0], leader_source)
 
     def _applied(self, message, source):
         index, digest = message.applied_index, message.digest
@@ -338,11 +340,11 @@ def _commit_text(index, entry_term):
     return "shows that entry %d, of term %d, is committed" % (index, entry_term)
 
 
-def _bound(book):
-    if len(book) > KEPT:
-        del book[next(iter(book))]
+def _bound(claims):
+    if len(claims) > KEPT:
+        del claims[next(iter(claims))]
 
 
 def spell(who: int) -> str:
-    """An identity as text: 3, or 3.2 for incarnation 2 of node 3."""
+    """Format an identity: 3, or 3.2 for incarnation 2 of node 3."""
     return "%d" % (who & 0xFF) if who >> 8 in (0, 1) else "%d.%d" % (who & 0xFF, who >> 8)

@@ -20,28 +20,29 @@ group = typer.Typer()
 commands = typer.Typer()
 group.add_typer(commands, name="app")
 ANSWER_S = 10
-FAILS_S = 4  # most mistakes of a new app show within this time
-POLLS = 3  # so often we wait for FAILS_S: then nodes that crashed are back
+FAILS_S = 4  # most errors in a new app appear within this time
+POLLS = 3  # waits of FAILS_S each: enough for crashed nodes to restart
 
 
 @commands.callback(invoke_without_command=True)
 def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = False):
     """Show or change the app that all nodes run.
 
-    Without a command, it shows which app runs, for how long, and its errors.
+    Without a subcommand, show each node's app, its uptime and its errors.
     """
     if context.invoked_subcommand is not None:
         return
     with connect(cluster) as link:
-        found = read_running(link, link.present())
+        reports = read_running(link, link.present())
     if as_json:
         nodes = {
-            node: told and {"app": told.name, "since_s": told.since_s, "error": told.complaint}
-            for node, told in found.items()
+            node: status
+            and {"app": status.name, "since_s": status.since_s, "error": status.complaint}
+            for node, status in reports.items()
         }
         echo(json.dumps(nodes))
     else:
-        echo("\n".join(lines(found)))
+        echo("\n".join(lines(reports)))
 
 
 @commands.command()
@@ -51,7 +52,7 @@ def push(
     ],
     cluster: ClusterFile = "",
 ):
-    """Run an app on all nodes. They get it by radio, and start it together."""
+    """Deploy an app to all nodes by radio, and start it on all at once."""
     with connect(cluster) as link:
         members = link.present()
         firmware = read_firmware(link, link.wait_leader(ANSWER_S))
@@ -64,14 +65,14 @@ def push(
 
 @commands.command()
 def back(cluster: ClusterFile = ""):
-    """Go back to the previous app. Run it again to undo that."""
+    """Roll back to the previous app. Run it again to undo the rollback."""
     with connect(cluster) as link:
         members = link.present()
-        found = read_running(link, members)
-        told = found[link.wait_leader(ANSWER_S)]
-        if told is None or told.before == told.shall_run:
+        reports = read_running(link, members)
+        status = reports[link.wait_leader(ANSWER_S)]
+        if status is None or status.before == status.shall_run:
             fail("there is no previous app: use 'raftnow app push' to run another one")
-        change(link, members, [node for node in members if found[node]], told.before)
+        change(link, members, [node for node in members if reports[node]], status.before)
 
 
 def change(link: Link, members: list[int], holders: list[int], number: int):
@@ -86,21 +87,23 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
     link.admin_request(ADMIN_RUN, number, ANSWER_S)
     for _ in range(POLLS):
         link.run(lambda: False, FAILS_S)
-        found = read_running(link, members)
-        if _runs_another_app(link, found, number):
-            _fail_as_replaced(found, number)
-        is_well = all((report := found[node]) and report.runs == number for node in expected)
-        is_well = is_well and not any(told and told.error for told in found.values())
-        if is_well:
+        reports = read_running(link, members)
+        if _runs_another_app(link, reports, number):
+            _fail_as_replaced(reports, number)
+        is_healthy = all((report := reports[node]) and report.runs == number for node in expected)
+        is_healthy = is_healthy and not any(status and status.error for status in reports.values())
+        if is_healthy:
             break
-    echo("\n".join(lines(found)))
-    raise typer.Exit(0 if is_well else 1)
+    echo("\n".join(lines(reports)))
+    raise typer.Exit(0 if is_healthy else 1)
 
 
-def _runs_another_app(link: Link, found: dict[int, AppStatus | None], number: int) -> bool:
-    """True if the cluster's app is certainly not `number`. A node that has just restarted reports
-    an old number, so its answer is confirmed by a linearizable read."""
-    for node, report in found.items():
+def _runs_another_app(link: Link, reports: dict[int, AppStatus | None], number: int) -> bool:
+    """Return True if the cluster's app is certainly not `number`.
+
+    A node that has just restarted reports a stale number, so confirm it with a linearizable read.
+    """
+    for node, report in reports.items():
         if report and report.shall_run != number:
             confirmed = link.read(node, ANSWER_S, LINEARIZABLE, APP_STATUS).values_as(AppStatus)
             if confirmed:
@@ -108,11 +111,11 @@ def _runs_another_app(link: Link, found: dict[int, AppStatus | None], number: in
     return False
 
 
-def _fail_as_replaced(found: dict[int, AppStatus | None], number: int) -> None:
-    """Show the errors of app `number`, and none of the app that runs instead; exit."""
+def _fail_as_replaced(reports: dict[int, AppStatus | None], number: int) -> None:
+    """Print the errors of app `number`, but not those of the app that replaced it, and exit."""
     errors = {
         node: report and (report.error if report.runs == number else report.failed)
-        for node, report in found.items()
+        for node, report in reports.items()
     }
     if not any(errors.values()):
         fail("the nodes run another app, and report no error of this one: try again")
@@ -121,18 +124,20 @@ def _fail_as_replaced(found: dict[int, AppStatus | None], number: int) -> None:
 
 
 def read_running(link: Link, members: list[int]) -> dict[int, AppStatus | None]:
-    """{id: which app the node runs, and its errors}; None if the node does not answer."""
+    """Return {id: the node's AppStatus, or None if it does not respond}."""
     readings = [link.client.read(node, link.now_ms(), STALE, APP_STATUS) for node in members]
     link.run(lambda: all(reading.finished for reading in readings), ANSWER_S)
     return {reading.node: reading.values_as(AppStatus) for reading in readings}
 
 
-def lines(found):
-    for node, told in found.items():
-        if told is None:
+def lines(reports):
+    for node, status in reports.items():
+        if status is None:
             yield "node %d  does not answer" % node
             continue
-        minutes, seconds = divmod(told.since_s, 60)
-        name = told.name or "no app"
+        minutes, seconds = divmod(status.since_s, 60)
+        name = status.name or "no app"
         yield "node %d  %s  for %d min %d s" % (node, name, minutes, seconds)
-    yield from complaint_texts({node: told and told.complaint for node, told in found.items()})
+    yield from complaint_texts(
+        {node: status and status.complaint for node, status in reports.items()}
+    )

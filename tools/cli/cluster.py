@@ -24,16 +24,16 @@ from raftnow.tools.cli.common import (
 
 group = typer.Typer()
 members = typer.Typer(no_args_is_help=True)
-NodeId = Annotated[int, typer.Argument(help="The number of a node.")]
+NodeId = Annotated[int, typer.Argument(help="The id of a node.")]
 ADMIN_TIMEOUT_S = 10
 
 
 @group.command()
 def status(cluster: ClusterFile = "", as_json: Json = False):
-    """Show how the nodes are, what is wrong, and what to do.
+    """Show the cluster's health, any problems, and how to fix them.
 
-    The exit code is 0 if all is well, 3 if the cluster works but something
-    is wrong, and 1 if no value can be changed now.
+    The exit code is 0 if the cluster is healthy, 3 if it works but has a
+    problem, and 1 if it cannot accept writes.
     """
     from raftnow.tools.boards import status as cluster_status
 
@@ -48,7 +48,7 @@ def radio(
     seconds: Annotated[float, typer.Option(min=1, help="Listen for this many seconds.")] = 10,
     as_json: Json = False,
 ):
-    """Show how well the nodes hear each other, and what to do."""
+    """Show the radio link quality between nodes, and how to improve it."""
     from raftnow.tools.boards import radio as radios
 
     found = radios.listen(ClusterConfig.load(cluster), seconds)
@@ -57,17 +57,17 @@ def radio(
 
 @group.command()
 def transfer(node: NodeId, cluster: ClusterFile = ""):
-    """Make another node the leader."""
+    """Transfer leadership to another node."""
     with connect(cluster) as link:
         try:
             link.transfer(node, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
-    echo("node %d leads" % node)
+    echo("node %d is the leader" % node)
 
 
 def send_admin_request(what, about, cluster):
-    """Give the leader an admin request, and print what it does."""
+    """Send an admin request to the leader, and print a confirmation."""
     with connect(cluster) as link:
         try:
             link.admin_request(what, about, ADMIN_TIMEOUT_S)
@@ -78,7 +78,7 @@ def send_admin_request(what, about, cluster):
 
 @members.command()
 def remove(node: NodeId, cluster: ClusterFile = ""):
-    """Remove a node that is gone for good. If it comes back, it joins again."""
+    """Remove a permanently lost node. If it returns, it rejoins."""
     send_admin_request(ADMIN_REMOVE, node, cluster)
 
 
@@ -97,10 +97,10 @@ def recover(
     cluster: ClusterFile = "",
     yes: Yes = False,
 ):
-    """Go on with the nodes that are left when most are gone for good.
+    """Recover a cluster that has permanently lost its majority.
 
-    It first shows what may be lost, and asks. Connect the board with the newest
-    data by USB. All others join by themselves.
+    Shows which data may be lost, and asks for confirmation. Connect the board
+    with the newest data by USB. The other nodes rejoin automatically.
     """
     from raftnow.tools.boards import ports, recovery, serial
 
@@ -109,7 +109,7 @@ def recover(
     for text in recovery.warnings(found):
         progress(text)
     chosen = ports.choose(port, False, cluster)[0]
-    question = "Are the others gone for good, and should node %d go on without them?"
+    question = "Are the others permanently lost, and should node %d continue without them?"
     ConsoleReporter(yes).confirm(question % found.seed[0])
     with serial.SerialBoard(chosen.name) as board:
         fresh = recovery.recover(loaded, cluster, found, board)
@@ -121,14 +121,14 @@ def rotate_secret(
     port: Ports = None,
     lost: Annotated[
         list[int] | None,
-        typer.Option(help="The number of a node that is gone for good. Repeat it for more."),
+        typer.Option(help="The id of a permanently lost node. Can be repeated."),
     ] = None,
     cluster: ClusterFile = "",
 ):
-    """Give all boards a new secret, one after another. The cluster keeps working.
+    """Rotate the cluster secret, one board at a time, without downtime.
 
-    This changes the boards that are on USB now. Connect the others later, and
-    run it again. When all boards have the new secret, the old one stops working.
+    Updates the boards that are on USB now. Connect the others later, and run
+    it again. Once all boards have the new secret, the old one stops working.
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
@@ -152,7 +152,7 @@ def destroy(
     yes: Yes = False,
     cluster: ClusterFile = "",
 ):
-    """Delete a cluster: all data on the boards on USB, and the cluster file."""
+    """Delete a cluster: its data on the boards on USB, and its file."""
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
 
@@ -165,13 +165,13 @@ def destroy(
         pathlib.Path(cluster).unlink()
     elif left:
         fail(
-            "nodes %s still remember it: plug them in and run this again, or add --lost"
+            "nodes %s still hold its data: plug them in and run this again, or add --lost"
             % _list(left)
         )
 
 
 def _list(boards):
-    """The boards' numbers as text; a collector has none."""
+    """List the boards by node id; a collector has none."""
     return ", ".join(str(board.id or "the collector") for board in boards)
 
 

@@ -1,4 +1,4 @@
-"""What all commands share: output, errors, common options, and finding the cluster file."""
+"""Shared by all commands: output, errors, common options, and locating the cluster file."""
 
 import importlib
 import os
@@ -16,8 +16,11 @@ from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 
 def find_cluster(named: str) -> str:
-    """The cluster file to use: the one that was `named`, or that of the running demo, or
-    cluster.toml in this folder or the nearest folder above it."""
+    """Return the path of the cluster file to use.
+
+    In order of preference: `named`, the running demo's file, or cluster.toml in the current folder
+    or its nearest ancestor.
+    """
     if named:
         return named
     here = pathlib.Path.cwd()
@@ -34,25 +37,25 @@ ClusterFile = Annotated[
     typer.Option(
         "--cluster",
         callback=find_cluster,
-        show_default="that of the running demo, else the nearest %s" % PATH,
+        show_default="the running demo's, otherwise the nearest %s" % PATH,
         help="The cluster file.",
     ),
 ]
-Json = Annotated[bool, typer.Option("--json", help="Print JSON, for other programs.")]
+Json = Annotated[bool, typer.Option("--json", help="Print machine-readable JSON.")]
 Ports = Annotated[
     list[str] | None,
-    typer.Option("--port", help="The serial port of a board. Repeat it for more boards."),
+    typer.Option("--port", help="The serial port of a board. Can be repeated."),
 ]
 Image = Annotated[
     pathlib.Path | None,
-    typer.Option(exists=True, dir_okay=False, help="A file with MicroPython, for the boards."),
+    typer.Option(exists=True, dir_okay=False, help="The MicroPython firmware image to flash."),
 ]
-All = Annotated[bool, typer.Option("--all", help="All boards on USB.")]
-Yes = Annotated[bool, typer.Option("--yes", help="Do not ask questions: yes to all.")]
+All = Annotated[bool, typer.Option("--all", help="Use all boards on USB.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Answer yes to all prompts.")]
 
 
 def fail(why: object) -> NoReturn:
-    """Print an error, which says what to do, and end with exit code 1."""
+    """Print an error message and exit with code 1."""
     echo("raftnow: %s" % why, sys.stderr)
     sys.exit(1)
 
@@ -72,8 +75,7 @@ def connect(path: str) -> Link:
 
 
 def import_extra(name: str, extra: str = "flash"):
-    """Import a module that needs the packages of an `extra`. If they are missing, say how to
-    install them, and end."""
+    """Import a module that needs an optional `extra`, or exit with installation instructions."""
     try:
         return importlib.import_module(name)
     except ImportError as error:
@@ -81,7 +83,7 @@ def import_extra(name: str, extra: str = "flash"):
 
 
 def how_to_install(extra: str) -> str:
-    """How to install the packages of an `extra`."""
+    """Return the instructions for installing an `extra`."""
     if pathlib.Path(sys.prefix).resolve() == (ROOT / "build" / "venv").resolve():
         return "run 'make setup FOR=%s', then try again" % extra
     return "install raftnow again, with its extra '%s'" % extra

@@ -1,4 +1,4 @@
-"""The command that causes faults."""
+"""The fault injection command."""
 
 from typing import Annotated
 
@@ -18,23 +18,23 @@ def fault(
     words: Annotated[list[str], typer.Argument(help="For example: mute 3 for 10 s")],
     cluster: ClusterFile = "",
 ):
-    """Cause a fault, and see what the cluster does.
+    """Inject a fault, to see how the cluster handles it.
 
-    mute 3                 nobody hears node 3
-    deafen 3               node 3 hears nobody
-    cut 1 to 3             node 3 does not hear node 1
-    partition 1 2 / 3 4 5  the two groups do not hear each other
-    pause 3                node 3 stands still for two seconds
+    mute 3                 frames from node 3 are lost
+    deafen 3               frames to node 3 are lost
+    cut 1 to 3             frames from node 1 to node 3 are lost
+    partition 1 2 / 3 4 5  the two groups cannot reach each other
+    pause 3                node 3 freezes for two seconds
     reboot 3               node 3 restarts
     step-down leader       the leader becomes a follower
-    time-out 3             node 3 asks for votes
+    time-out 3             node 3's election timer expires
     transfer 3             node 3 becomes the leader
-    remove 3, add 3        node 3 loses its vote, or gets one
-    kill 3, start 3        in the demo: switch node 3 off or on
+    remove 3, add 3        remove node 3, or make it a voter
+    kill 3, start 3        in the demo: power node 3 off or on
     heal                   end all faults
 
-    You can write 'leader' instead of a number. Most faults end after a
-    minute, or when you say: mute 3 for 10 s.
+    You can write 'leader' instead of an id. Most faults last one minute,
+    unless you give a duration: mute 3 for 10 s.
     """
     with connect(cluster) as link:
         simulated = SimulationControl(link)
@@ -45,7 +45,7 @@ def fault(
             wanted = parse(" ".join(str(leader) if word == "leader" else word for word in words))
             if wanted.kind not in POWER:
                 link.wait_node(WAIT_S)
-                link.run(lambda: False, 0.3)  # until the other nodes are heard, too
+                link.run(lambda: False, 0.3)  # discover the other nodes too
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
             fail(error)

@@ -17,13 +17,13 @@ from raftnow.host_ui.client.printing import echo
 
 # `raftnow` without a command shows these examples.
 FIRST = {
-    "raftnow demo": "try it without hardware: five nodes in a window",
-    "raftnow flash --all": "make a cluster of the boards on USB",
-    "raftnow status": "see how the nodes are, and what to do",
-    "raftnow set lamp 1": "set the value lamp to 1, on all nodes",
-    "raftnow get": "show all values",
+    "raftnow demo": "try it without hardware: five simulated nodes",
+    "raftnow flash --all": "create a cluster from the boards on USB",
+    "raftnow status": "show the cluster's health, and what to fix",
+    "raftnow set lamp 1": "set the key lamp to 1, on all nodes",
+    "raftnow get": "show all keys and values",
     "raftnow app push lamp.py": "run your app on all nodes",
-    "raftnow fault kill leader": "in the demo: another node takes over",
+    "raftnow fault kill leader": "in the demo: watch a new leader get elected",
 }
 # {heading in --help: {command: its module in this package}}. A module is imported only when one of
 # its commands is used.
@@ -52,7 +52,7 @@ MODULES = {name: module for section in SECTIONS.values() for name, module in sec
 
 
 class LazyCommands(TyperGroup):
-    """Loads each command on demand, and lists them all on one screen."""
+    """A command group that imports each command on demand, and lists them all on one screen."""
 
     def list_commands(self, ctx):
         return list(MODULES)
@@ -87,7 +87,7 @@ class LazyCommands(TyperGroup):
 
 app = typer.Typer(
     cls=LazyCommands,
-    help="Shared state for ESP32 boards that survives failures.",  # .ci/platforms looks for it
+    help="A replicated key-value store for ESP32 boards.",  # .ci/platforms quotes this
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["--help", "-h"]},
 )
@@ -111,7 +111,7 @@ def show_version() -> None:
 def main() -> None:
     """Run the command. A UserError becomes one line and exit code 1."""
     if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(errors="backslashreplace")  # a file on Windows may not take a ✔
+        sys.stdout.reconfigure(errors="backslashreplace")  # a file on Windows may not encode ✔
     if sys.argv[1:2] == ["--version"]:  # Typer's parser alone takes 0.2 s to load
         show_version()
         return

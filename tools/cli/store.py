@@ -17,28 +17,28 @@ from raftnow.tools.cli.common import ClusterFile, Json, Yes, connect, fail, prog
 
 group = typer.Typer()
 ANSWER_S = 10
-SHOWN = 10  # 'restore' shows at most so many changes
+SHOWN = 10  # 'restore' lists at most this many changes
 
 Key = Annotated[str, typer.Argument(help="The name or number of the key.")]
 Value = Annotated[
-    str, typer.Argument(help="An integer or a string, of the same kind as the old value.")
+    str, typer.Argument(help="An integer or a string, of the same type as the current value.")
 ]
 Delta = Annotated[str, typer.Argument(help="An integer, which may be negative.")]
-NUMBERS = {"ignore_unknown_options": True}  # so -4 is a value and not an option
+NUMBERS = {"ignore_unknown_options": True}  # so that -4 is parsed as a value, not as an option
 
 
 @group.command()
 def get(
     key: Annotated[
-        str, typer.Argument(help="The name or number of a key. Without it, you see all.")
+        str, typer.Argument(help="The name or number of a key. Omit it to show all keys.")
     ] = "",
     node: Annotated[
-        int, typer.Option(help="Ask this node for the newest values. It asks the leader.")
+        int, typer.Option(help="Do a linearizable (up-to-date) read through this node.")
     ] = 0,
     as_json: Json = False,
     cluster: ClusterFile = "",
 ):
-    """Show the values that each node has."""
+    """Show the keys and values that each node holds."""
     with connect(cluster) as link:
         try:
             wanted = read_key(key) if key else None
@@ -83,11 +83,11 @@ def set_value(
     value: Value,
     only_if: Annotated[
         str | None,
-        typer.Option("--if", help="Only if this is the old value; 'nothing': if there is none."),
+        typer.Option("--if", help="Only if this is the current value ('nothing': no such key)."),
     ] = None,
     cluster: ClusterFile = "",
 ):
-    """Set a value, on all nodes."""
+    """Set a key to a value, on all nodes."""
     if only_if is None:
         change(cluster, "set", key, value)
     change(cluster, "cas", key, only_if, value)
@@ -95,7 +95,7 @@ def set_value(
 
 @group.command(context_settings=NUMBERS)
 def add(key: Key, delta: Delta, cluster: ClusterFile = ""):
-    """Add to a number."""
+    """Add to an integer value atomically."""
     change(cluster, "add", key, delta)
 
 
@@ -106,12 +106,12 @@ def delete(key: Key, cluster: ClusterFile = ""):
 
 
 def change(cluster, what, key, *texts):
-    """Make a change of the kind `what`, print its result, and end."""
+    """Perform the write `what`, print its result, and exit."""
     with connect(cluster) as link:
         try:
             key = read_key(key)
             values = []
-            if texts:  # the present value decides whether they are integers or strings
+            if texts:  # the current value decides whether they are integers or strings
                 reading = link.read(link.wait_leader(ANSWER_S), ANSWER_S, STALE)
                 store = reading.values_as(dict)
                 if store is None:
@@ -134,7 +134,7 @@ def backup(
     file: Annotated[str, typer.Argument(help="The name of the new file.")],
     cluster: ClusterFile = "",
 ):
-    """Save all values in a text file."""
+    """Save all keys and values to a text file."""
     loaded = ClusterConfig.load(cluster)
     with connect(cluster) as link:
         taken = backups.take(link, loaded)
@@ -150,7 +150,7 @@ def restore(
 ):
     """Restore a backup. Shows the differences and asks first.
 
-    The nodes keep working. You can stop this and run it again at any time.
+    The cluster stays available. It is safe to interrupt this and run it again.
     """
     wanted = backups.load(file)
     with connect(cluster) as link:

@@ -30,27 +30,27 @@ def flash(
     port: Ports = None,
     every: All = False,
     role: Annotated[
-        Literal["node", "collector"], typer.Option(help="A collector connects boards with a host.")
+        Literal["node", "collector"], typer.Option(help="A collector bridges the nodes to a host.")
     ] = "node",
     image: Image = None,
     app: Annotated[
         pathlib.Path | None,
         typer.Option(
-            exists=True, dir_okay=False, help="An app for the boards that are flashed now."
+            exists=True, dir_okay=False, help="An app to install on the boards being flashed."
         ),
     ] = None,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", "--dry", help="Only show what boards would get.")
+        bool, typer.Option("--dry-run", "--dry", help="Only show what would be installed.")
     ] = False,
     yes: Yes = False,
     cluster: Annotated[
-        str, typer.Option("--cluster", help="The cluster file. It is made if it does not exist.")
+        str, typer.Option("--cluster", help="The cluster file. It is created if it does not exist.")
     ] = str(PATH),
 ):
-    """Make a cluster of the boards on USB, or add them to it.
+    """Create a cluster from the boards on USB, or add them to it.
 
-    They get MicroPython, raftnow and your app. You can stop this and
-    run it again at any time. docs/first-boards.md explains each step.
+    Installs MicroPython, raftnow and your app. It is safe to interrupt this
+    and run it again. docs/first-boards.md explains each step.
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import firmware, ports, provision
@@ -67,7 +67,7 @@ def flash(
     with ConsoleReporter(yes) as reporter:
         run = module.Flasher(cluster, reporter, image, role, app)
         ok = run.run(chosen)
-    # a collector
+    # Id 0 is a collector, without which no app can have been pushed.
     if ok and app and 0 in [board.id for board in ClusterConfig.load(cluster).boards]:
         text = "if the cluster has an app from 'raftnow app push', it still runs that one:"
         progress("%s 'raftnow app push %s' replaces it" % (text, app))
@@ -80,15 +80,14 @@ def update(
     every: All = False,
     image: Image = None,
     radio: Annotated[
-        bool, typer.Option("--radio", help="All boards by radio, without USB. For small changes.")
+        bool, typer.Option("--radio", help="Update all nodes by radio. For small changes only.")
     ] = False,
     cluster: ClusterFile = "",
 ):
-    """Install new firmware on the boards, one at a time.
+    """Update the firmware on the boards, one at a time.
 
-    The cluster keeps working. If a board does not come back, the others are
-    left as they are.
-    You can stop this and run it again at any time.
+    The cluster stays available. If a board does not rejoin, the update stops.
+    It is safe to interrupt this and run it again.
     """
     if radio:
         from raftnow.tools.boards import patch
@@ -111,9 +110,9 @@ def update(
 
 @group.command()
 def logs(port: Ports = None, every: All = False, cluster: ClusterFile = ""):
-    """Show why boards have crashed.
+    """Show the crash logs of boards.
 
-    Each board restarts when its log is read.
+    Reading a board's log restarts it.
     """
     from raftnow.tools.boards import ports, provision
 
@@ -128,9 +127,9 @@ def logs(port: Ports = None, every: All = False, cluster: ClusterFile = ""):
 
 @group.command()
 def measure(port: Ports = None):
-    """Measure how fast boards are. It takes a minute, and no data is lost.
+    """Benchmark the boards. It takes a minute, and no data is lost.
 
-    With two boards, it also measures the radio between them. The results
+    With two boards, it also measures the radio link between them. The results
     are saved in a file. Please send it to us: it contains no secret, password,
     name or data.
     """
@@ -153,11 +152,11 @@ def bridge(
         str, typer.Option(help="The serial port of the collector, for example /dev/ttyUSB0.")
     ],
     host: Annotated[
-        str, typer.Option(help="With 0.0.0.0, other hosts can use it, too.")
+        str, typer.Option(help="The address to listen on; 0.0.0.0 admits other hosts.")
     ] = "127.0.0.1",
     port: Annotated[int, typer.Option(help="The UDP port for the other commands.")] = PORT,
 ):
-    """Connect a collector on USB with the viewer and the other commands.
+    """Bridge a collector on USB to the viewer and the other commands.
 
     Leave this running while you use them.
     """

@@ -1,4 +1,4 @@
-"""Commands that show a cluster or a recording: in a window, in the terminal, or as a table."""
+"""Commands that show a cluster or a recording: in the viewer, in the terminal, or as CSV."""
 
 import os
 import pathlib
@@ -19,30 +19,30 @@ from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_insta
 
 group = typer.Typer()
 QT_PACKAGES = ROOT / "host_ui" / "viewer" / "debian-packages.txt"
-SCREEN_S = 10  # a screen must answer within this time
-Recording = Annotated[str, typer.Argument(help="A recording: a file that ends with .raftlog.")]
+SCREEN_S = 10  # timeout for connecting to the display
+Recording = Annotated[str, typer.Argument(help="A recording (a .raftlog file).")]
 Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]
 
 
 @group.command()
 def demo(
     nodes: Annotated[int, typer.Option(min=1, max=20, help="The number of nodes.")] = 5,
-    port: Annotated[int, typer.Option(help="The UDP port; 0: any free port.")] = 5310,
-    seconds: Annotated[float, typer.Option(help="End after this many seconds; 0: never.")] = 0,
+    port: Annotated[int, typer.Option(help="The UDP port; 0 picks a free one.")] = 5310,
+    seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
     app: Annotated[
         pathlib.Path | None,
-        typer.Option("--app", exists=True, dir_okay=False, help="Your app, for all nodes."),
+        typer.Option("--app", exists=True, dir_okay=False, help="An app to run on all nodes."),
     ] = None,
     seed: Annotated[
         int,
-        typer.Option(min=0, help="With the same number, the same nodes lead; 0: any nodes."),
+        typer.Option(min=0, help="The same seed elects the same leaders; 0 picks a random one."),
     ] = 0,
     broker: Annotated[
-        str, typer.Option(help="Connect the nodes with this broker: user:password@address.")
+        str, typer.Option(help="Connect to this MQTT broker: user:password@address.")
     ] = "",
     plain: Plain = False,
     bug: Annotated[
-        str, typer.Option(help="For lessons: node 3 has this bug, for example double-vote.")
+        str, typer.Option(help="For lessons: give node 3 this bug, for example double-vote.")
     ] = "",
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
@@ -84,8 +84,10 @@ def demo(
 
 
 def import_viewer():
-    """Import host_ui.viewer.app. None if there is no screen, or if something is missing: then it
-    says what."""
+    """Import host_ui.viewer.app, or return None if it cannot run.
+
+    Prints the reason, unless there is simply no display.
+    """
     if not has_screen():
         return None
     try:
@@ -98,7 +100,7 @@ def import_viewer():
         text = "no window, because a library is missing (%s): on Debian, type 'sudo apt install %s'"
         progress(text % (error, " ".join(QT_PACKAGES.read_text().split())))
         return None
-    # If the screen does not answer, Qt would end the program, or wait for ever.
+    # Probe in a subprocess: with an unresponsive display, Qt aborts or hangs.
     probe = "from PyQt6.QtGui import QGuiApplication; QGuiApplication([])"
     try:
         subprocess.run(
@@ -111,8 +113,7 @@ def import_viewer():
 
 
 def _window(instead):
-    """Import host_ui.viewer.app. If there is no screen, name the command to use `instead`, and
-    end."""
+    """Import host_ui.viewer.app, or exit and suggest the command `instead`."""
     window = import_viewer()
     if window is None:
         fail("there is no screen for a window: 'raftnow %s' shows the same as text" % instead)
@@ -120,8 +121,10 @@ def _window(instead):
 
 
 def load(path, is_source):
-    """Load the app in a file that was dropped on the window. `is_source`: see
-    tools.boards.apps.load. Raises ValueError."""
+    """Load an app file that was dropped on the viewer. Raises ValueError if it is invalid.
+
+    See tools.boards.apps.load for `is_source`.
+    """
     from raftnow.tools.boards import BoardError, apps
 
     try:
@@ -131,7 +134,7 @@ def load(path, is_source):
 
 
 def perform(name):
-    """Play a scenario for the window."""
+    """Run a scenario for the viewer."""
     from raftnow.tools.sim import scenario
 
     return scenario.perform(name)
@@ -139,7 +142,7 @@ def perform(name):
 
 @group.command()
 def viewer(cluster: ClusterFile = ""):
-    """Show your cluster in a window."""
+    """Show your cluster in the graphical viewer."""
     loaded = ClusterConfig.load(cluster)
     raise typer.Exit(_window("watch").run(loaded, perform=perform, load=load))
 
@@ -147,8 +150,8 @@ def viewer(cluster: ClusterFile = ""):
 @group.command()
 def watch(
     cluster: ClusterFile = "",
-    seconds: Annotated[float, typer.Option(help="End after this many seconds; 0: never.")] = 0,
-    record: Annotated[str, typer.Option(help="Also record everything, to this new file.")] = "",
+    seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
+    record: Annotated[str, typer.Option(help="Also record all frames to this new file.")] = "",
     plain: Plain = False,
 ):
     """Show your cluster in the terminal."""
@@ -159,10 +162,10 @@ def watch(
 def replay(
     file: Recording,
     lines: Annotated[
-        bool, typer.Option("--lines", help="Print one line for each event, without a window.")
+        bool, typer.Option("--lines", help="Print one line for each event instead.")
     ] = False,
 ):
-    """Show a recording in a window. You can stop it, and go to any moment."""
+    """Replay a recording in the viewer, where you can pause and seek."""
     if not lines:
         raise typer.Exit(_window("replay --lines").replay(file, perform=perform))
     from raftnow.host_ui.model.timeline import load_history
@@ -175,9 +178,9 @@ def replay(
 
 @group.command()
 def check(file: Recording):
-    """Check whether the cluster in a recording broke a rule of Raft.
+    """Check a recording against Raft's safety invariants.
 
-    The exit code is 0 if it did not, and 1 if it did.
+    The exit code is 0 if they hold, and 1 if one is violated.
     """
     from raftnow.host_ui.model.timeline import load_history
 
@@ -189,10 +192,10 @@ def check(file: Recording):
 @group.command()
 def lesson(
     name: Annotated[
-        str, typer.Argument(help="Its name, or a file. Without it, you get a list.")
+        str, typer.Argument(help="A lesson's name, or a file. Omit it to list the lessons.")
     ] = "",
 ):
-    """Show a lesson: Raft in slow motion, with a question for the class."""
+    """Show a lesson: Raft in slow motion, with a question for a class."""
     from raftnow.host_ui.model.lessons import LESSONS
     from raftnow.tools.sim.scenario import ScenarioError
 
@@ -211,7 +214,8 @@ def lesson(
 @group.command()
 def play(
     name: Annotated[
-        str, typer.Argument(help="Its name, or a file. Without it, you get all names and commands.")
+        str,
+        typer.Argument(help="A scenario's name, or a file. Omit it to list names and commands."),
     ] = "",
 ):
     """Play a scenario, and print what happens.
@@ -233,7 +237,7 @@ def play(
 
 @group.command()
 def export(file: Recording):
-    """Print a recording as a table (CSV), with a row for each frame."""
+    """Print a recording as CSV, with one row per frame."""
     from raftnow.host_ui.model.export import frames_csv
     from raftnow.host_ui.model.recording import Recording as Frames
 

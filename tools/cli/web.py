@@ -14,9 +14,9 @@ group = typer.Typer()
 
 @group.command()
 def web(
-    port: Annotated[int, typer.Option(min=1, max=65535, help="The port of the page.")] = 8000,
+    port: Annotated[int, typer.Option(min=1, max=65535, help="The HTTP port.")] = 8000,
     others: Annotated[
-        bool, typer.Option("--others", help="Let other devices use it, with a password.")
+        bool, typer.Option("--others", help="Allow access from other devices, with a password.")
     ] = False,
     password: Annotated[
         str,
@@ -28,7 +28,7 @@ def web(
     ] = "",
     cluster: ClusterFile = "",
 ):
-    """Show and change the cluster in a browser, also on a phone."""
+    """Serve a web UI to view and change the cluster, also on a phone."""
     web_server = import_extra("raftnow.host_ui.web_server", "web")
     password = password or secrets.token_hex(4)
     server = web_server.Server(ClusterConfig.load(cluster), password if others else "")
@@ -39,7 +39,7 @@ def web(
             progress(text % (_address(), port, password))
             progress("the password is not encrypted: do this only in a network that you trust")
         else:
-            progress("open http://localhost:%d on this computer; Ctrl-C ends it" % port)
+            progress("open http://localhost:%d on this computer; press Ctrl-C to stop" % port)
 
     try:
         server.run("0.0.0.0" if others else "127.0.0.1", port, ready)
@@ -48,10 +48,10 @@ def web(
 
 
 def _address():
-    """The address of this computer in its network."""
+    """Return this host's address on its local network."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            probe.connect(("192.0.2.1", 9))  # an address for examples; nothing is sent
+            probe.connect(("192.0.2.1", 9))  # a documentation address (RFC 5737); nothing is sent
         except OSError:
             return socket.gethostname()
         return probe.getsockname()[0]
