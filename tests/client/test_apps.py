@@ -1,4 +1,4 @@
-"""A client sends an app to all nodes: real drivers, and a simulated radio."""
+"""App deployment from a client to all nodes, with real drivers and a simulated radio."""
 
 import pytest
 
@@ -23,17 +23,18 @@ CHUNKS_A_SECTOR = 4096 // app_files.FREE_IN_APP_CHUNK
 ERASE_MS = 60
 
 
-class Workshop(Testbed):
-    """`n` nodes and a client. Each receiver misses the share `loss` of the frames."""
+class DeployTestbed(Testbed):
+    """A testbed of `n` nodes and a client. Each receiver loses the fraction `loss` of the frames.
+    """
 
     def __init__(self, n=5, loss=0.0):
         super().__init__(n, bootstrap_ms=1000)
         self.loss = loss
         self.rng = Rng(n)
         self.drop = lambda message, to: self.is_lost()
-        self.has_collector = True  # False: the client and the nodes do not hear each other
+        self.has_collector = True  # False cuts the client off from the nodes
         self.from_client = []
-        self.erased_ms = {}  # node: until when it erases a flash sector
+        self.erased_ms = {}  # {node: when its flash sector erase ends}
         self.batch = protocol.Batch()
         self.client = Client("demo", SECRET, lambda size: bytes([7] * size))
         self.boot(*self.nodes)
@@ -49,7 +50,7 @@ class Workshop(Testbed):
             self.client.datagram(bytes(self.batch.take()), self.now_ms)
 
     def run(self, ms, until=lambda: False):
-        """Run until `until()` is true; False if that takes longer than `ms`."""
+        """Run until `until()` is true. Return False if that takes longer than `ms`."""
         for _ in range(ms // self.step_ms):
             self.now_ms += self.step_ms
             for node in self.on():
@@ -71,7 +72,7 @@ class Workshop(Testbed):
         return Push(self.client, number_of(bundle), bundle, list(self.nodes))
 
     def activate(self, bundle, operation=ADMIN_RUN):
-        """The admin request that follows a push, as a generator: it yields True at the end."""
+        """Send the admin request that activates `bundle`; yield False until done, then True."""
         while True:
             command = None
             if self.leader():
@@ -86,7 +87,7 @@ class Workshop(Testbed):
             yield False
 
     def pushes(self, bundle, operation=ADMIN_RUN):
-        """A push and the admin request that follows, as `activate`."""
+        """Push and activate `bundle`; yields like `activate`."""
         push = self.push(bundle)
         while not push.step(self.now_ms):
             yield False
@@ -97,7 +98,7 @@ class Workshop(Testbed):
         return {node.driver.apps.runs for node in self.on()}
 
     def is_one(self):
-        """True if all nodes run the app of their leader."""
+        """Return True if all nodes run their leader's app."""
         leader = self.leader()
         return leader and self.apps() == {leader.raft.sessions.metadata[metadata.APP]}
 
@@ -116,14 +117,14 @@ def workshop(monkeypatch):
     made = []
 
     def slow(incoming, offset, data):
-        """The file system erases a sector before it writes; the node does nothing meanwhile."""
+        """Model the sector erase before a write, during which the node is blocked."""
         if incoming.lacks(offset) and incoming._count % CHUNKS_A_SECTOR == 0:
             number = next(b.number for b in made[-1].on() if b.files is incoming._files)
             made[-1].erased_ms[number] = made[-1].now_ms + ERASE_MS
         return take(incoming, offset, data)
 
     def make(**options):
-        made.append(Workshop(**options))
+        made.append(DeployTestbed(**options))
         return made[-1]
 
     monkeypatch.setattr(app_files.Download, "take", slow)
@@ -131,7 +132,7 @@ def workshop(monkeypatch):
 
 
 def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
-    """One frame in ten is lost on each way."""
+    """One frame in ten is lost in each direction."""
     shop = workshop(loss=0.1)
     bundle = bundle_of(b"a")
     push = shop.push(bundle)
@@ -153,8 +154,8 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
 
     shop.frames.clear()
     assert shop.run(10_000, step)
-    make_message = [one for one in shop.of(STATUS, 2) if one.part == APP_STATUS]
-    shares = [AppStatus.read(one.data).share(SIZE) for one in make_message]
+    statuses = [status for status in shop.of(STATUS, 2) if status.part == APP_STATUS]
+    shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
     activation = shop.activate(bundle)
@@ -163,7 +164,7 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
     assert shop.now_ms - began_ms < 10_000
 
 
-def test_a_push_that_fails_says_why(workshop):
+def test_push_without_a_majority_names_the_silent_nodes(workshop):
     shop = workshop(n=3)
     shop[1].off()
     shop[2].off()
@@ -173,8 +174,8 @@ def test_a_push_that_fails_says_why(workshop):
     assert push.problem == what
 
 
-def test_a_client_waits_no_longer_than_for_an_erase(workshop):
-    """All nodes erase at the same moment, as the same chunk begins a sector on each."""
+def test_write_latency_during_a_push_is_bounded_by_one_erase(workshop):
+    """All nodes erase at the same time, because the same chunk starts a sector on each."""
     shop = workshop()
     push = shop.push(bundle_of(b"a"))
     writes = []
@@ -189,8 +190,8 @@ def test_a_client_waits_no_longer_than_for_an_erase(workshop):
     assert len(took_ms) > 50 and ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
 
 
-def test_all_nodes_run_one_app_in_the_end_whatever_loses_its_power(workshop):
-    """At twenty moments: a follower, the leader, the client, all nodes, or the collector."""
+def test_nodes_converge_on_one_app_after_any_power_loss(workshop):
+    """Cut a follower, the leader, all nodes, the client or the collector, at twenty points."""
     shop = workshop(n=3, loss=0.05)
     runs = 0
     ended = []
@@ -220,7 +221,7 @@ def test_all_nodes_run_one_app_in_the_end_whatever_loses_its_power(workshop):
     assert ended.count(True) >= 15 and not all(ended)
 
 
-def test_a_node_that_was_off_gets_it_from_the_others(workshop):
+def test_node_that_was_off_fetches_the_app_from_its_peers(workshop):
     shop = workshop(loss=0.1)
     shop[1].off()
     shop[2].off()
@@ -233,11 +234,11 @@ def test_a_node_that_was_off_gets_it_from_the_others(workshop):
     shop.frames.clear()
     shop.boot(1, 2)
     assert shop.run(20_000, lambda: shop.apps() == {number_of(bundle)})
-    said = len(shop.recorded(APP_CHUNK))
-    assert said < 1.6 * app_files.count_chunks(SIZE), "a chunk that one node asks for reaches both"
+    sent = len(shop.recorded(APP_CHUNK))
+    assert sent < 1.6 * app_files.count_chunks(SIZE), "a chunk that one node requests reaches both"
 
 
-def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
+def test_push_resumes_after_all_nodes_were_unreachable(workshop):
     shop = workshop()
     push = shop.push(bundle_of(b"a"))
     assert not shop.run(2000, lambda: push.step(shop.now_ms))
@@ -248,7 +249,7 @@ def test_a_push_goes_on_when_all_nodes_were_out_of_reach_for_a_while(workshop):
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
 
 
-def test_recorded_chunks_and_strangers_bring_no_app(workshop):
+def test_replayed_and_forged_chunks_install_no_app(workshop):
     shop = workshop(n=3)
     old, new = bundle_of(b"a", 500), bundle_of(b"b", 500)
     sent = []
@@ -265,7 +266,7 @@ def test_recorded_chunks_and_strangers_bring_no_app(workshop):
     forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
     for number in shop.nodes:
         app_files.remove(shop[number].files, number_of(old))
-        shop.boot(number)  # it has restarted, and knows no peers
+        shop.boot(number)  # after a restart, it knows no peers
         for frame in (*sent[0], forged):
             shop[number].radio.inbox.append(frame)
     shop.run(1000)
@@ -273,7 +274,7 @@ def test_recorded_chunks_and_strangers_bring_no_app(workshop):
     assert shop.apps() == {number_of(new)}
 
 
-def test_a_patch_arrives_like_an_app_and_recorded_admin_requests_change_nothing(workshop):
+def test_patch_is_deployed_like_an_app_and_replayed_admin_requests_are_ignored(workshop):
     shop = workshop(n=3)
     shop[3].off()
     for letter in b"ab":
@@ -297,8 +298,8 @@ def test_a_patch_arrives_like_an_app_and_recorded_admin_requests_change_nothing(
     assert patches() == {number_of(bundle)}
 
 
-def test_a_recorded_chunk_does_not_stop_a_node_from_asking(workshop):
-    """An old chunk, recorded and sent again each second."""
+def test_replayed_chunk_does_not_suppress_chunk_requests(workshop):
+    """An old chunk is replayed every second."""
     shop = workshop(n=3)
     shop[1].off()
     bundle = bundle_of(b"a")
@@ -316,7 +317,7 @@ def test_a_recorded_chunk_does_not_stop_a_node_from_asking(workshop):
     assert shop.run(15_000, is_one)
 
 
-def test_an_app_that_fails_on_most_nodes_is_taken_back_once(workshop):
+def test_app_that_fails_on_a_majority_is_rolled_back_once(workshop):
     shop = workshop(n=3)
     good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
     for bundle in (good, bad):
@@ -334,7 +335,7 @@ def test_an_app_that_fails_on_most_nodes_is_taken_back_once(workshop):
     assert shop.apps() == {number_of(good)}, "there is nothing to go back to"
 
 
-def test_the_reason_is_shown_until_the_next_push(workshop):
+def test_rollback_reason_is_reported_until_the_next_push(workshop):
     shop = workshop(n=3)
     good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
 
@@ -360,8 +361,8 @@ def test_the_reason_is_shown_until_the_next_push(workshop):
     assert complaint() == "", "the user has pushed the old app again"
 
 
-def test_an_app_that_has_run_well_is_not_taken_back(workshop):
-    """It may fail on all nodes at the same time later, for example without a leader."""
+def test_stable_app_is_not_rolled_back(workshop):
+    """It may later fail on all nodes at once, for example when there is no leader."""
     shop = workshop(n=3)
     bundle = bundle_of(b"a", 500)
     push = shop.pushes(bundle)
@@ -374,7 +375,7 @@ def test_an_app_that_has_run_well_is_not_taken_back(workshop):
 
 
 def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
-    """One after the other. A complete app stays until its client has started it."""
+    """They are sent in sequence. A complete app is kept until its client has activated it."""
     shop = workshop(n=3, loss=0.05)
     bundles = [bundle_of(b"a"), bundle_of(b"b")]
     waiting = [shop.pushes(bundle) for bundle in bundles] + [
@@ -394,7 +395,7 @@ def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
     )
 
 
-def test_a_node_with_a_damaged_copy_is_not_asked_for_ever(workshop):
+def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(workshop):
     shop = workshop(n=3)
     shop[1].off()
     bundle = bundle_of(b"a", 2000)
@@ -408,7 +409,7 @@ def test_a_node_with_a_damaged_copy_is_not_asked_for_ever(workshop):
 
 
 def test_a_node_that_finds_no_leader_with_a_new_patch_removes_it(workshop):
-    """It could not be taken back by radio."""
+    """Without a leader, the patch could not be rolled back by radio."""
     shop = workshop(n=3)
     for number in (1, 2):
         shop[number].identity.numbers.set(nvs.PATCH, 7)
@@ -419,7 +420,7 @@ def test_a_node_that_finds_no_leader_with_a_new_patch_removes_it(workshop):
     assert [shop[number].identity.numbers.get(nvs.GOOD_PATCH) for number in (1, 2)] == [0, 7]
 
 
-def test_a_node_with_a_full_flash_writes_nothing_and_asks_rarely(workshop):
+def test_node_with_full_flash_writes_nothing_and_backs_off(workshop):
     shop = workshop(n=3)
     shop[1].off()
     bundle = bundle_of(b"a", 2000)
@@ -432,7 +433,7 @@ def test_a_node_with_a_full_flash_writes_nothing_and_asks_rarely(workshop):
     assert shop[1].files.names() == [] and len(shop.recorded(APP_CHUNK)) < 10
 
 
-def test_a_push_says_which_flash_is_full(workshop):
+def test_push_names_the_node_whose_flash_is_full(workshop):
     shop = workshop(n=3)
     for free_kb in (9, 100):
         shop[2].files = MemoryFiles(free_kb)
@@ -443,7 +444,7 @@ def test_a_push_says_which_flash_is_full(workshop):
     assert sorted(push.holds) == [1, 2, 3]
 
 
-def test_a_node_restarts_with_the_patch_that_it_was_told(workshop):
+def test_restart_waits_for_the_requested_patch(workshop):
     """The admin request may arrive before the patch."""
     shop = workshop(n=3)
     bundle = bundle_of(b"a", 500)
@@ -457,8 +458,8 @@ def test_a_node_restarts_with_the_patch_that_it_was_told(workshop):
     assert shop[1].identity.numbers.get(nvs.PATCH) == number_of(bundle)
 
 
-def test_a_damaged_file_does_not_stop_a_node(workshop):
-    """Its last bytes say where the chunks are, and may say anything."""
+def test_corrupt_app_file_does_not_crash_a_node(workshop):
+    """The file's trailer locates the chunks, and may hold any bytes."""
     shop = workshop(n=3)
     push = shop.pushes(bundle_of(b"a", 2000))
     assert shop.run(20_000, lambda: next(push))

@@ -1,4 +1,4 @@
-"""The client without a socket: commands, polls, random and hostile input."""
+"""The sans-IO client: commands, polls, and random or hostile input."""
 
 import random
 
@@ -43,16 +43,16 @@ NAME = "test"
 SECRET = bytes(range(32))
 
 
-def client(seed=1, secret=SECRET, believes=True):
-    """`believes`: it takes every frame for a fresh one (host_ui.client.handshake)."""
-    one = Client(NAME, secret, random.Random(seed).randbytes)
-    if believes:
-        one._handshake.drop_reason = lambda message, now_ms: None
-    return one
+def make_client(seed=1, secret=SECRET, skips_handshake=True):
+    """Create a client. With `skips_handshake`, it skips the handshake and treats all frames as fresh."""
+    client = Client(NAME, secret, random.Random(seed).randbytes)
+    if skips_handshake:
+        client._handshake.drop_reason = lambda message, now_ms: None
+    return client
 
 
 class FakeNode:
-    """A node, whose frames come as datagrams of the collector."""
+    """A node whose frames arrive as datagrams from the collector."""
 
     def __init__(self, node, secret=SECRET, incarnation=1):
         self.codec = Codec(cluster_hash(NAME), SecretRing(secret), node, incarnation, 1)
@@ -65,11 +65,11 @@ class FakeNode:
         self.batch.add(1, -50, b"\2\0\0\0\0\1", buf, length)
         return bytes(self.batch.take())
 
-    def greets(self, one, now_ms, asks, **fields):
-        """A HELLO: the node has heard the client, and `asks` for its HELLO."""
+    def greets(self, client, now_ms, asks, **fields):
+        """Return a HELLO that echoes the client's; with `asks`, it also requests a HELLO back."""
         self.codec.now_ms = now_ms + self.ahead_ms
-        heard = make_message(HELLO, one.id, epoch=one.codec.epoch, seq=one.codec.clock(now_ms))
-        return self.says(HELLO, one.id, data=echo(heard, asks), **fields)
+        received = make_message(HELLO, client.id, epoch=client.codec.epoch, seq=client.codec.clock(now_ms))
+        return self.says(HELLO, client.id, data=echo(received, asks), **fields)
 
     def status(self, to, request, values, offset=0, size=None, **fields):
         store = holding(values)
@@ -87,18 +87,18 @@ class FakeNode:
         )
 
 
-def welcome(one, ticks_ms=1):
-    """The collector's answer to the last datagram of the client."""
-    subscription = one.subscription
+def welcome(client, ticks_ms=1):
+    """Return the collector's response to the client's last datagram."""
+    subscription = client.subscription
     fields = subscription.name, subscription._number, ticks_ms, 1, bytes(protocol.NONCE_SIZE)
     return protocol.welcome(subscription._authenticator, *fields)
 
 
-def sent(one):
-    """The frames that the client sends, decoded as by a node."""
+def sent(client):
+    """Return the frames that the client has sent, decoded as a node would."""
     reader = Codec(cluster_hash(NAME), SecretRing(SECRET), 1, 1, 1)
     messages = []
-    for data in one.outgoing():
+    for data in client.outgoing():
         if protocol.kind_of(data) == protocol.SEND:
             message = Message()
             frame = data[protocol.CONTENT_AT : -TAG_SIZE]
@@ -107,92 +107,92 @@ def sent(one):
     return messages
 
 
-def result(node, one, command, code, index=0, term=0, **fields):
+def result(node, client, command, code, index=0, term=0, **fields):
     given = {
-        "dst_incarnation": one.codec.incarnation,
-        "dst_epoch": one.codec.epoch,
+        "dst_incarnation": client.codec.incarnation,
+        "dst_epoch": client.codec.epoch,
         "request": command.request,
         **fields,
     }
-    return node.says(RESULT, one.id, code=code, index=index, entry_term=term, **given)
+    return node.says(RESULT, client.id, code=code, index=index, entry_term=term, **given)
 
 
-def opened(one, node, session=6, now_ms=0):
-    """Open a session through `node`, by a first command."""
-    command = one.set(node.codec.src, 4, 1, now_ms)
-    (forward,) = sent(one)
-    assert forward.kind == OPEN_SESSION and forward.data[0] == one.id
-    one.datagram(result(node, one, forward, COMMITTED, session, 1), now_ms)
-    one.datagram(result(node, one, command, COMMITTED, session + 1, 1), now_ms)
+def opened(client, node, session=6, now_ms=0):
+    """Open a session through `node` by sending a first command."""
+    command = client.set(node.codec.src, 4, 1, now_ms)
+    (forward,) = sent(client)
+    assert forward.kind == OPEN_SESSION and forward.data[0] == client.id
+    client.datagram(result(node, client, forward, COMMITTED, session, 1), now_ms)
+    client.datagram(result(node, client, command, COMMITTED, session + 1, 1), now_ms)
     assert command.state == requests.DONE
-    sent(one)
-    one.finished()
+    sent(client)
+    client.finished()
 
 
 def test_a_client_has_an_id_in_the_client_range():
-    ids = {client(seed).id for seed in range(200)}
+    ids = {make_client(seed).id for seed in range(200)}
     assert ids == set(range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1))
-    assert all(client(seed).codec.incarnation >= 1 for seed in range(200))
+    assert all(make_client(seed).codec.incarnation >= 1 for seed in range(200))
 
 
-def test_it_subscribes_each_second_and_more_often_until_the_collector_answers():
-    one = client()
+def test_subscription_renews_each_second_and_faster_before_the_first_response():
+    client = make_client()
     times = []
     for now_ms in range(0, 3500, 10):
         if now_ms == 120:
-            one.datagram(welcome(one), now_ms)
-        one.tick(now_ms)
-        times += [now_ms for d in one.outgoing() if protocol.kind_of(d) == protocol.SUBSCRIBE]
+            client.datagram(welcome(client), now_ms)
+        client.tick(now_ms)
+        times += [now_ms for d in client.outgoing() if protocol.kind_of(d) == protocol.SUBSCRIBE]
     assert times == [0, 50, 100, 150, 1150, 2150, 3150]
 
 
-def test_a_command_from_hello_and_session_to_committed():
-    one, node = client(believes=False), FakeNode(3)
-    command = one.set(3, 2, 34, 0)
-    (opening,) = sent(one)
+def test_command_passes_handshake_and_session_setup_and_commits():
+    client, node = make_client(skips_handshake=False), FakeNode(3)
+    command = client.set(3, 2, 34, 0)
+    (opening,) = sent(client)
     assert (opening.type, opening.dst, opening.kind) == (FORWARD, 3, OPEN_SESSION)
-    assert opening.data == client_name(one.id, one.codec.incarnation, one.codec.epoch)
+    assert opening.data == client_name(client.id, client.codec.incarnation, client.codec.epoch)
     assert "open a session" in command.text
 
-    one.datagram(node.greets(one, 20, True), 20)
-    hello, again = sent(one)
+    client.datagram(node.greets(client, 20, True), 20)
+    hello, again = sent(client)
     assert hello.type == HELLO and find_echo(hello, node.codec) == (node.codec.seq, 0)
     assert (again.type, again.request, again.data) == (FORWARD, opening.request, opening.data)
     assert again.seq > hello.seq > opening.seq
 
-    one.datagram(result(node, one, opening, COMMITTED, 8, 4), 22)
-    (forward,) = sent(one)
+    client.datagram(result(node, client, opening, COMMITTED, 8, 4), 22)
+    (forward,) = sent(client)
     assert (forward.kind, forward.request) == (SESSION_COMMAND, command.request)
     assert forward.data == commands_entry(8, 1, 0, set_command(2, 34))
-    one.datagram(result(node, one, command, ACCEPTED, 9, 4), 30)
+    client.datagram(result(node, client, command, ACCEPTED, 9, 4), 30)
     assert (command.state, command.log_index, command.log_term) == (requests.IN_LOG, 9, 4)
-    one.datagram(result(node, one, command, COMMITTED, 9, 4), 41)
+    client.datagram(result(node, client, command, COMMITTED, 9, 4), 41)
     assert command.finished and command.text == "committed as entry 9 in 41 ms"
-    assert one.finished() == [command] and one.finished() == []
+    assert client.finished() == [command] and client.finished() == []
 
 
-def test_a_command_is_repeated_until_its_result_arrives():
-    """The answer that it is in the log is not the result."""
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    command = one.set(3, 0, 1, 0)
-    sent(one)
+def test_command_is_retransmitted_until_its_result_arrives():
+    """ACCEPTED only means that the command is in the log; it is not the result."""
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    command = client.set(3, 0, 1, 0)
+    sent(client)
     times = []
     for now_ms in range(10, 2000, 10):
         if now_ms == 800:
-            one.datagram(result(node, one, command, ACCEPTED, 5, 1), now_ms)
-        one.tick(now_ms)
-        times += [now_ms for m in sent(one) if m.type == FORWARD]
+            client.datagram(result(node, client, command, ACCEPTED, 5, 1), now_ms)
+        client.tick(now_ms)
+        times += [now_ms for m in sent(client) if m.type == FORWARD]
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
 
 
 def test_a_command_that_no_node_accepted_is_certainly_rejected():
-    """A command before there is a session, and an admin request before the HELLO."""
-    one = client()
-    command, admin_request = one.set(3, 0, 1, 0), one.admin_request(4, ADMIN_TRANSFER, 5, 0)
-    one._introduced(3, 1, 10)
-    late = one.admin_request(3, ADMIN_TRANSFER, 4, 10)
-    one.tick(5010)
+    """A write times out before it has a session, and an admin request before the handshake."""
+    client = make_client()
+    command, admin_request = client.set(3, 0, 1, 0), client.admin_request(4, ADMIN_TRANSFER, 5, 0)
+    client._introduced(3, 1, 10)
+    late = client.admin_request(3, ADMIN_TRANSFER, 4, 10)
+    client.tick(5010)
     assert (
         command.state == admin_request.state == requests.STATE_REJECTED
         and "nothing was changed" in command.text
@@ -201,144 +201,144 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected():
 
 
 def test_an_unanswered_command_is_indeterminate():
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    command = one.set(3, 0, 1, 0)
-    one.tick(5000)
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    command = client.set(3, 0, 1, 0)
+    client.tick(5000)
     assert (
         command.state == requests.STATE_INDETERMINATE and "may still be committed" in command.text
     )
-    late = result(node, one, command, COMMITTED, 9, 4)
-    one.datagram(late, 5100)
+    late = result(node, client, command, COMMITTED, 9, 4)
+    client.datagram(late, 5100)
     assert command.state == requests.STATE_INDETERMINATE
 
 
-def test_a_command_with_indeterminate_result_keeps_its_number_when_repeated():
-    """The first node may have applied it. The session prevents that it is applied twice."""
-    one, nodes = client(), {3: FakeNode(3), 4: FakeNode(4)}
-    opened(one, nodes[3])
-    command = one.set(3, 0, 1, 0)
-    (first,) = sent(one)
-    one.tick(5000)
-    one.finished()
-    sent(one)
-    one.retry(command, 4, 6000)
-    (again,) = sent(one)
+def test_retried_indeterminate_command_keeps_its_sequence_number():
+    """The first node may have applied it. The session prevents it from being applied twice."""
+    client, nodes = make_client(), {3: FakeNode(3), 4: FakeNode(4)}
+    opened(client, nodes[3])
+    command = client.set(3, 0, 1, 0)
+    (first,) = sent(client)
+    client.tick(5000)
+    client.finished()
+    sent(client)
+    client.retry(command, 4, 6000)
+    (again,) = sent(client)
     assert (again.dst, again.data) == (4, first.data)
-    one.datagram(result(nodes[4], one, command, BAD_COMMAND), 6010)
+    client.datagram(result(nodes[4], client, command, BAD_COMMAND), 6010)
     assert command.state == requests.STATE_INDETERMINATE, "the first node may have applied it"
-    one.retry(command, 4, 7000)
-    one.datagram(result(nodes[4], one, command, COMMITTED, 9, 4), 7010)
-    assert command.state == requests.DONE and one.finished() == [command, command]
+    client.retry(command, 4, 7000)
+    client.datagram(result(nodes[4], client, command, COMMITTED, 9, 4), 7010)
+    assert command.state == requests.DONE and client.finished() == [command, command]
     with pytest.raises(ValueError, match="too late"):
-        one.retry(command, 3, 8000)
+        client.retry(command, 3, 8000)
 
 
-def test_a_change_for_any_node_is_sent_to_one_node_after_the_other():
-    one, nodes = client(), {node: FakeNode(node) for node in (3, 4, 5)}
-    command = one.set(None, 0, 1, 0)
-    assert sent(one) == [] and command.text == "waiting for a leader"
-    one.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 10)
-    assert command.node == 3 and sent(one)[0].kind == OPEN_SESSION
-    one.datagram(result(nodes[3], one, command, COMMITTED, 6, 1, request=command.request + 1), 20)
-    (first,) = sent(one)
-    one.datagram(nodes[4].says(ACK, 3, term=1), 200)
-    one.tick(270)
-    again = [m for m in sent(one) if m.type == FORWARD]
-    assert [(m.dst, m.data) for m in again] == [(4, first.data)], "3 has said nothing"
-    one.datagram(nodes[5].says(APPEND, EVERYONE, term=2), 300)
-    again = [m for m in sent(one) if m.type == FORWARD]
+def test_write_for_any_node_fails_over_between_nodes():
+    client, nodes = make_client(), {node: FakeNode(node) for node in (3, 4, 5)}
+    command = client.set(None, 0, 1, 0)
+    assert sent(client) == [] and command.text == "waiting for a leader"
+    client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 10)
+    assert command.node == 3 and sent(client)[0].kind == OPEN_SESSION
+    client.datagram(result(nodes[3], client, command, COMMITTED, 6, 1, request=command.request + 1), 20)
+    (first,) = sent(client)
+    client.datagram(nodes[4].says(ACK, 3, term=1), 200)
+    client.tick(270)
+    again = [m for m in sent(client) if m.type == FORWARD]
+    assert [(m.dst, m.data) for m in again] == [(4, first.data)], "node 3 has not responded"
+    client.datagram(nodes[5].says(APPEND, EVERYONE, term=2), 300)
+    again = [m for m in sent(client) if m.type == FORWARD]
     assert [(m.dst, m.data) for m in again] == [(5, first.data)], "a new leader gets it at once"
-    one.datagram(result(nodes[4], one, command, COMMITTED, 9, 2), 310)
+    client.datagram(result(nodes[4], client, command, COMMITTED, 9, 2), 310)
     assert command.text == "committed as entry 9 in 310 ms", (
         "the result counts, whatever node sends it"
     )
 
 
-def test_a_change_in_the_leaders_log_is_not_sent_to_another_node():
-    one, nodes = client(), {node: FakeNode(node) for node in (3, 4)}
-    one.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 0)
-    opened(one, nodes[3])
-    command = one.set(None, 0, 1, 0)
+def test_write_accepted_by_the_leader_does_not_fail_over():
+    client, nodes = make_client(), {node: FakeNode(node) for node in (3, 4)}
+    client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 0)
+    opened(client, nodes[3])
+    command = client.set(None, 0, 1, 0)
     for now_ms in range(0, 1000, 250):
-        one.datagram(result(nodes[3], one, command, ACCEPTED, 9, 1), now_ms + 10)
-        one.datagram(nodes[4].says(ACK, 3, term=1), now_ms + 20)
-        one.tick(now_ms + 250)
-        assert [m.dst for m in sent(one) if m.type == FORWARD][-1] == 3
+        client.datagram(result(nodes[3], client, command, ACCEPTED, 9, 1), now_ms + 10)
+        client.datagram(nodes[4].says(ACK, 3, term=1), now_ms + 20)
+        client.tick(now_ms + 250)
+        assert [m.dst for m in sent(client) if m.type == FORWARD][-1] == 3
 
 
-def test_if_only_the_nodes_hear_the_leader_one_of_them_is_asked():
-    one, node = client(), FakeNode(3)
-    command = one.set(None, 0, 1, 0)
+def test_write_goes_through_a_follower_if_the_leader_is_out_of_range():
+    client, node = make_client(), FakeNode(3)
+    command = client.set(None, 0, 1, 0)
     for now_ms in range(0, 300, 50):
-        one.datagram(node.says(ACK, 5, term=1), now_ms)
-        one.tick(now_ms)
+        client.datagram(node.says(ACK, 5, term=1), now_ms)
+        client.tick(now_ms)
     assert command.node == 3
 
 
-def test_a_change_for_any_node_waits_for_a_leader():
-    one, node = client(), FakeNode(3)
-    one.datagram(node.says(APPEND, EVERYONE, term=1), 0)
-    opened(one, node)
-    command = one.set(None, 0, 1, 2000)
+def test_write_for_any_node_waits_for_a_leader():
+    client, node = make_client(), FakeNode(3)
+    client.datagram(node.says(APPEND, EVERYONE, term=1), 0)
+    opened(client, node)
+    command = client.set(None, 0, 1, 2000)
     for now_ms in range(2000, 7001, 100):
-        one.datagram(node.says(POLL, 4, request=1, offset=0), now_ms)
-        one.tick(now_ms)
+        client.datagram(node.says(POLL, 4, request=1, offset=0), now_ms)
+        client.tick(now_ms)
     assert command.text == "rejected: there was no leader within 5 s, nothing was changed"
-    assert not [m for m in sent(one) if m.type == FORWARD]
+    assert not [m for m in sent(client) if m.type == FORWARD]
 
 
 def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate():
-    """Found by the simulator: the node had appended the command before it lost its power."""
-    one, node = client(), FakeNode(3)
-    command = one.set(3, 0, 1, 0)
-    (opening,) = sent(one)
-    one._introduced(3, 1, 5)
-    one.datagram(result(node, one, opening, COMMITTED, 6, 1), 10)
-    one._introduced(3, 2, 20)
-    one.datagram(result(node, one, command, BUSY), 30)
+    """Found by the simulator: the node had appended the command before it lost power."""
+    client, node = make_client(), FakeNode(3)
+    command = client.set(3, 0, 1, 0)
+    (opening,) = sent(client)
+    client._introduced(3, 1, 5)
+    client.datagram(result(node, client, opening, COMMITTED, 6, 1), 10)
+    client._introduced(3, 2, 20)
+    client.datagram(result(node, client, command, BUSY), 30)
     assert command.state == requests.STATE_INDETERMINATE
-    first = one.set(3, 0, 2, 40)
-    one.datagram(result(node, one, first, BUSY), 50)
+    first = client.set(3, 0, 2, 40)
+    client.datagram(result(node, client, first, BUSY), 50)
     assert first.state == requests.STATE_REJECTED
 
 
-def test_a_session_remembers_a_command_that_may_be_repeated():
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    one.set(3, 0, 1, 0)
-    one.tick(5000)
-    sent(one)
-    one.set(3, 0, 2, 6000)
-    (forward,) = sent(one)
+def test_session_retains_the_result_of_a_retryable_command():
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    client.set(3, 0, 1, 0)
+    client.tick(5000)
+    sent(client)
+    client.set(3, 0, 2, 6000)
+    (forward,) = sent(client)
     assert forward.data[:9] == commands_entry(6, 3, 1)
 
 
-def test_a_closed_session_is_opened_again_and_the_command_goes_on():
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    command = one.set(3, 0, 7, 0)
-    sent(one)
-    one.datagram(result(node, one, command, NO_SESSION), 10)
-    (opening,) = sent(one)
+def test_expired_session_is_reopened_and_the_command_resent():
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    command = client.set(3, 0, 7, 0)
+    sent(client)
+    client.datagram(result(node, client, command, NO_SESSION), 10)
+    (opening,) = sent(client)
     assert opening.kind == OPEN_SESSION
-    one.datagram(result(node, one, opening, COMMITTED, 20, 1), 20)
-    (forward,) = sent(one)
+    client.datagram(result(node, client, opening, COMMITTED, 20, 1), 20)
+    (forward,) = sent(client)
     assert forward.data == commands_entry(20, 1, 0, set_command(0, 7))
-    one.datagram(result(node, one, command, COMMITTED, 21, 1), 30)
+    client.datagram(result(node, client, command, COMMITTED, 21, 1), 30)
     assert command.state == requests.DONE
 
 
-def test_no_more_commands_at_once_than_a_session_remembers():
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    commands = [one.set(3, 0, n, 0) for n in range(WINDOW + 3)]
-    assert len(sent(one)) == WINDOW
-    one.datagram(result(node, one, commands[0], COMMITTED, 9, 1), 10)
-    one.tick(260)
-    numbers = {m.data[4] for m in sent(one) if m.type == FORWARD}
+def test_commands_in_flight_are_limited_to_the_session_window():
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    commands = [client.set(3, 0, n, 0) for n in range(WINDOW + 3)]
+    assert len(sent(client)) == WINDOW
+    client.datagram(result(node, client, commands[0], COMMITTED, 9, 1), 10)
+    client.tick(260)
+    numbers = {m.data[4] for m in sent(client) if m.type == FORWARD}
     assert max(numbers) == WINDOW + 2, (
-        "a session remembers so many commands, and the first one opened it"
+        "the window holds WINDOW commands, and the first command opened the session"
     )
 
 
@@ -350,22 +350,22 @@ def test_no_more_commands_at_once_than_a_session_remembers():
         (INDETERMINATE, requests.STATE_INDETERMINATE),
     ],
 )
-def test_results_that_are_final(code, state):
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    command = one.set(3, 500, 1, 0)
-    one.datagram(result(node, one, command, code), 10)
+def test_final_result_codes_finish_the_command(code, state):
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    command = client.set(3, 500, 1, 0)
+    client.datagram(result(node, client, command, code), 10)
     assert command.state == state and command.text
 
 
 @pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
-def test_a_result_for_another_client_answers_nothing(fields):
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    command = one.set(3, 0, 1, 0)
-    one.datagram(result(node, one, command, COMMITTED, 9, 4, **fields), 10)
+def test_result_for_another_client_is_ignored(fields):
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    command = client.set(3, 0, 1, 0)
+    client.datagram(result(node, client, command, COMMITTED, 9, 4, **fields), 10)
     assert command.state == requests.SENT
-    one.datagram(result(FakeNode(4), one, command, COMMITTED, 9, 4), 10)
+    client.datagram(result(FakeNode(4), client, command, COMMITTED, 9, 4), 10)
     assert command.state == requests.SENT
 
 
@@ -374,247 +374,247 @@ def test_a_result_for_another_client_answers_nothing(fields):
     [(0, 0, 0, "node"), (224, 0, 0, "node"), (1, 70000, 0, "a key"), (1, 0, 1 << 31, "2147")],
 )
 def test_a_number_out_of_range_is_explained_and_not_sent(node, key, value, word):
-    one = client()
+    client = make_client()
     with pytest.raises(ValueError, match=f"^{word}"):
-        one.set(node, key, value, 0)
-    assert sent(one) == []
+        client.set(node, key, value, 0)
+    assert sent(client) == []
 
 
-def test_if_another_client_has_our_id_we_draw_a_new_one():
-    """A command goes on in its session. The result of an admin request stays indeterminate."""
-    one, node = client(), FakeNode(3)
-    opened(one, node)
-    before = one.id
-    command = one.set(3, 0, 1, 0)
-    admin_request = one.admin_request(3, ADMIN_TRANSFER, 4, 0)
-    other = FakeNode(before, incarnation=one.codec.incarnation ^ 1)
-    one.datagram(other.says(POLL, 1, request=1, offset=0), 10)
-    assert one.id != before
+def test_id_collision_makes_the_client_pick_a_new_id():
+    """A write continues in its session, and a pending admin request becomes indeterminate."""
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    before = client.id
+    command = client.set(3, 0, 1, 0)
+    admin_request = client.admin_request(3, ADMIN_TRANSFER, 4, 0)
+    other = FakeNode(before, incarnation=client.codec.incarnation ^ 1)
+    client.datagram(other.says(POLL, 1, request=1, offset=0), 10)
+    assert client.id != before
     assert admin_request.state == requests.STATE_INDETERMINATE and command.state == requests.SENT
-    one.datagram(result(node, one, command, COMMITTED, 9, 4), 20)
+    client.datagram(result(node, client, command, COMMITTED, 9, 4), 20)
     assert command.state == requests.DONE
 
 
-def test_a_collector_that_forgot_this_client_is_not_silent():
-    """The host was busy for a minute. The last datagram asks it to prove that it has the secret."""
-    one = client()
-    one.tick(0)
-    one.datagram(welcome(one), 0)
-    one.datagram(protocol.prove(one.subscription.name, b"a nonce."), 60_000)
-    assert one.subscription.last_seen_ms == 60_000
+def test_challenge_from_the_collector_counts_as_contact():
+    """The host was busy for a minute, so its subscription expired and the collector sends PROVE."""
+    client = make_client()
+    client.tick(0)
+    client.datagram(welcome(client), 0)
+    client.datagram(protocol.prove(client.subscription.name, b"a nonce."), 60_000)
+    assert client.subscription.last_seen_ms == 60_000
 
 
 def test_frames_with_a_wrong_secret_are_counted_and_ignored():
-    one, node = client(), FakeNode(3, secret=b"another secret, 32 bytes long...")
-    one.datagram(node.says(APPEND, EVERYONE, term=1), 10)
-    assert one.wrong_secret_frames == 1 and one.nodes == {}
-    (heard,) = one.received()
-    assert heard.message is None and heard.reason == "tag"
+    client, node = make_client(), FakeNode(3, secret=b"another secret, 32 bytes long...")
+    client.datagram(node.says(APPEND, EVERYONE, term=1), 10)
+    assert client.wrong_secret_frames == 1 and client.nodes == {}
+    (received,) = client.received()
+    assert received.message is None and received.reason == "tag"
 
 
-def poll_in(one, at_ms, has_collector=True):
-    """The poll that the client sends at `at_ms`, or None."""
+def poll_in(client, at_ms, has_collector=True):
+    """Return the poll that the client sends at `at_ms`, or None."""
     if has_collector:
-        one.subscription.subscribe()
-        one.datagram(welcome(one), at_ms)
-    one.tick(at_ms)
-    polls = [m for m in sent(one) if m.type == POLL]
+        client.subscription.subscribe()
+        client.datagram(welcome(client), at_ms)
+    client.tick(at_ms)
+    polls = [m for m in sent(client) if m.type == POLL]
     assert len(polls) <= 1
     return polls[0] if polls else None
 
 
 def test_polls_use_only_their_share_of_the_airtime():
-    one = client()
+    client = make_client()
     nodes = [FakeNode(node_id) for node_id in range(1, 6)]
     used_us = 0
     for now_ms in range(0, 20000, 5):
-        if now_ms % 50 == 0:  # every node always has news
+        if now_ms % 50 == 0:  # every node's store keeps changing
             for node in nodes:
-                one.datagram(node.says(ACK, 1, applied_index=now_ms, digest=1), now_ms)
-        poll = poll_in(one, now_ms)
+                client.datagram(node.says(ACK, 1, applied_index=now_ms, digest=1), now_ms)
+        poll = poll_in(client, now_ms)
         if poll is not None:
             values = [1000] * 26
-            status = nodes[poll.dst - 1].status(one.id, poll.request, values)
-            one.datagram(status, now_ms + 3)
+            status = nodes[poll.dst - 1].status(client.id, poll.request, values)
+            client.datagram(status, now_ms + 3)
             used_us += airtime_us(34, FAR) + airtime_us(len(status) - 20, FAR)
     assert 0.7 * 0.02 < used_us / 20e6 <= 0.02
 
 
-def test_a_store_that_changes_often_arrives_whole():
-    one, nodes = client(), [FakeNode(node_id) for node_id in range(1, 6)]
+def test_frequently_changing_store_is_still_read_completely():
+    client, nodes = make_client(), [FakeNode(node_id) for node_id in range(1, 6)]
     whole = 0
     for now_ms in range(0, 30000, 5):
-        index = 1 + now_ms // 200  # a change each 200 ms, in a store of three chunks
+        index = 1 + now_ms // 200  # a write every 200 ms, to a store of three chunks
         values = {key: "%040d" % index for key in range(10)}
         if now_ms % 50 == 0:
             digest = holding(values).digest()
             for node in nodes:
-                one.datagram(node.says(ACK, 1, applied_index=index, digest=digest), now_ms)
-        poll = poll_in(one, now_ms)
+                client.datagram(node.says(ACK, 1, applied_index=index, digest=digest), now_ms)
+        poll = poll_in(client, now_ms)
         while poll is not None:
             fields = poll.request, values, poll.offset, FREE_IN_STATUS
-            answer = nodes[poll.dst - 1].status(one.id, *fields, applied_index=index)
-            one.datagram(answer, now_ms)
-            poll = next((m for m in sent(one) if m.type == POLL), None)
-        whole += sum(frame.store is not None for frame in one.received())
+            answer = nodes[poll.dst - 1].status(client.id, *fields, applied_index=index)
+            client.datagram(answer, now_ms)
+            poll = next((m for m in sent(client) if m.type == POLL), None)
+        whole += sum(frame.store is not None for frame in client.received())
     assert whole > 40
 
 
 def test_no_polls_without_a_collector():
-    one, node = client(), FakeNode(3)
-    assert poll_in(one, 0) is None
-    one.datagram(node.says(ACK, 1, applied_index=1), 10)
-    assert poll_in(one, 20).dst == 3
-    assert poll_in(one, 160) is None
-    assert poll_in(one, 9000, has_collector=False) is None  # the collector is silent
+    client, node = make_client(), FakeNode(3)
+    assert poll_in(client, 0) is None
+    client.datagram(node.says(ACK, 1, applied_index=1), 10)
+    assert poll_in(client, 20).dst == 3
+    assert poll_in(client, 160) is None
+    assert poll_in(client, 9000, has_collector=False) is None  # the collector is silent
 
 
-def test_a_node_with_news_is_polled_before_its_turn():
-    one, nodes = client(), {node_id: FakeNode(node_id) for node_id in (1, 2, 3)}
+def test_node_with_a_changed_store_is_polled_first():
+    client, nodes = make_client(), {node_id: FakeNode(node_id) for node_id in (1, 2, 3)}
     digest = holding([0] * 5).digest()
     now_ms = 0
     for node in nodes.values():
-        one.datagram(node.says(ACK, 1, applied_index=7, digest=digest), now_ms)
+        client.datagram(node.says(ACK, 1, applied_index=7, digest=digest), now_ms)
     asked = []
     for _ in range(12):
         now_ms += 300
-        poll = poll_in(one, now_ms)
+        poll = poll_in(client, now_ms)
         asked.append((poll.dst, poll.part))
-        one.datagram(nodes[poll.dst].status(one.id, poll.request, [0] * 5), now_ms)
+        client.datagram(nodes[poll.dst].status(client.id, poll.request, [0] * 5), now_ms)
     assert {part for _, part in asked[:3]} == {STORE}
     assert set(asked) == {(node_id, part) for node_id in nodes for part in (STORE, *TURNS)}
-    assert poll_in(one, now_ms + 200) is None
-    one.datagram(nodes[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
-    poll = poll_in(one, now_ms + 600)
+    assert poll_in(client, now_ms + 200) is None
+    client.datagram(nodes[2].says(ACK, 1, applied_index=8, digest=6), now_ms)
+    poll = poll_in(client, now_ms + 600)
     assert (poll.dst, poll.part) == (2, STORE)
 
 
-def answer(one, node, values, offset=0, size=None, **fields):
-    """Read from `node`, which answers with a chunk of `values`."""
-    one.read(node.codec.src, 0, STALE)
-    poll = sent(one)[-1]
-    one.datagram(node.status(one.id, poll.request, values, offset, size, **fields), 0)
+def answer(client, node, values, offset=0, size=None, **fields):
+    """Read from `node`, which responds with a chunk of `values`."""
+    client.read(node.codec.src, 0, STALE)
+    poll = sent(client)[-1]
+    client.datagram(node.status(client.id, poll.request, values, offset, size, **fields), 0)
 
 
-def test_recorded_frames_do_not_look_like_a_cluster():
-    """Neither frames, nor answers to a client that had our id yesterday."""
-    one, node = client(believes=False), FakeNode(3)
-    recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(client(2), 0, False)]
+def test_replayed_frames_do_not_look_like_a_live_cluster():
+    """This includes old responses to an earlier client that had the same id."""
+    client, node = make_client(skips_handshake=False), FakeNode(3)
+    recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(make_client(2), 0, False)]
     for now_ms in range(0, 10_000, 50):
-        one.datagram(recorded[now_ms // 50 % 2], now_ms)
-        one.tick(now_ms)
-    assert not one.nodes and one.leader is None
-    assert {heard.reason for heard in one.received() if not heard.ours} == {"unverified"}
+        client.datagram(recorded[now_ms // 50 % 2], now_ms)
+        client.tick(now_ms)
+    assert not client.nodes and client.leader is None
+    assert {received.reason for received in client.received() if not received.ours} == {"unverified"}
 
 
 def test_frames_that_are_two_seconds_late_are_ignored():
-    one, node = client(believes=False), FakeNode(3)
+    client, node = make_client(skips_handshake=False), FakeNode(3)
     node.ahead_ms = 777_000
 
     def hears(term, said_ms, now_ms):
         node.codec.now_ms = said_ms + node.ahead_ms
-        one.datagram(node.says(APPEND, EVERYONE, term=term), now_ms)
+        client.datagram(node.says(APPEND, EVERYONE, term=term), now_ms)
 
     hears(1, 100, 100)
-    (question,) = sent(one)
-    assert question.type == HELLO and question.dst == 3 and one.leader is None
-    one.datagram(node.greets(one, 110, False), 115)
+    (question,) = sent(client)
+    assert question.type == HELLO and question.dst == 3 and client.leader is None
+    client.datagram(node.greets(client, 110, False), 115)
     hears(1, 5000, 6900)
-    assert one.leader == (1, 3), "the network may be slow"
+    assert client.leader == (1, 3), "the network may be slow"
     hears(2, 8000, 10_100)
-    assert one.leader == (1, 3), "but not that slow"
+    assert client.leader == (1, 3), "but not that slow"
 
 
-def test_a_leader_is_known_as_soon_as_it_answers():
+def test_leader_is_known_as_soon_as_its_handshake_completes():
     """Waiting for its next heartbeat would delay the first command by 50 ms."""
-    one, node = client(believes=False), FakeNode(3)
-    one.datagram(node.says(APPEND, EVERYONE, term=4), 10)
-    assert one.leader is None
-    one.datagram(node.greets(one, 20, False, term=4), 20)
-    assert one.leader == (4, 3)
+    client, node = make_client(skips_handshake=False), FakeNode(3)
+    client.datagram(node.says(APPEND, EVERYONE, term=4), 10)
+    assert client.leader is None
+    client.datagram(node.greets(client, 20, False, term=4), 20)
+    assert client.leader == (4, 3)
 
 
-def test_an_answer_to_another_client_is_ignored():
-    one, node = client(), FakeNode(3)
-    recorded = node.status(one.id, 77, [6, 6, 6])
-    answer(one, node, [1, 2, 3])
-    one.datagram(recorded, 10)
-    one.datagram(node.status(one.id + 1, 1, [6, 6, 6]), 20)
-    assert one.stores() == {3: (7, {0: 1, 1: 2, 2: 3})}
+def test_status_for_another_client_is_ignored():
+    client, node = make_client(), FakeNode(3)
+    recorded = node.status(client.id, 77, [6, 6, 6])
+    answer(client, node, [1, 2, 3])
+    client.datagram(recorded, 10)
+    client.datagram(node.status(client.id + 1, 1, [6, 6, 6]), 20)
+    assert client.stores() == {3: (7, {0: 1, 1: 2, 2: 3})}
 
 
-def test_a_reboot_forgets_the_store():
-    one, node = client(), FakeNode(3)
-    answer(one, node, [1, 2, 3])
+def test_node_restart_discards_its_cached_store():
+    client, node = make_client(), FakeNode(3)
+    answer(client, node, [1, 2, 3])
     node.codec.epoch = 2
-    one.datagram(node.says(ACK, 1, applied_index=1), 10)
-    assert one.stores() == {}
+    client.datagram(node.says(ACK, 1, applied_index=1), 10)
+    assert client.stores() == {}
 
 
-def test_a_store_in_chunks():
-    one, node = client(), FakeNode(3)
+def test_store_is_reassembled_from_chunks():
+    client, node = make_client(), FakeNode(3)
     values = [1000 + i for i in range(70)]
-    one.datagram(node.says(ACK, 1, applied_index=1), 0)
+    client.datagram(node.says(ACK, 1, applied_index=1), 0)
     now_ms, offsets = 0, []
-    while not one.stores() and now_ms < 3000:
+    while not client.stores() and now_ms < 3000:
         now_ms += 10
-        poll = poll_in(one, now_ms)
+        poll = poll_in(client, now_ms)
         if poll is not None:
             offsets.append(poll.offset)
-            chunk = node.status(one.id, poll.request, values, poll.offset, 150)
-            one.datagram(chunk, now_ms)
+            chunk = node.status(client.id, poll.request, values, poll.offset, 150)
+            client.datagram(chunk, now_ms)
     assert offsets == [0, 150, 300]
-    assert one.stores() == {3: (7, dict(enumerate(values)))}
-    snapshots = [h.store for h in one.received() if h.store]
+    assert client.stores() == {3: (7, dict(enumerate(values)))}
+    snapshots = [h.store for h in client.received() if h.store]
     assert [store_text.store_of(snapshot_data).values for snapshot_data in snapshots] == [
         dict(enumerate(values))
     ]
 
 
 def test_chunks_of_two_applied_indexes_are_never_joined():
-    one, node = client(), FakeNode(3)
+    client, node = make_client(), FakeNode(3)
     old, new = [1000] * 40, [2000] * 40
-    request = one.read(3, 0, STALE).request
-    one.datagram(node.status(one.id, request, old, 0, 120), 0)
-    one.datagram(node.status(one.id, request, new, 120, 120, applied_index=8), 0)
-    assert one.stores() == {}
+    request = client.read(3, 0, STALE).request
+    client.datagram(node.status(client.id, request, old, 0, 120), 0)
+    client.datagram(node.status(client.id, request, new, 120, 120, applied_index=8), 0)
+    assert client.stores() == {}
     for offset in (0, 120):
-        one.datagram(node.status(one.id, request, new, offset, 120, applied_index=8), 0)
-    assert one.stores() == {3: (8, dict(enumerate(new)))}
+        client.datagram(node.status(client.id, request, new, offset, 120, applied_index=8), 0)
+    assert client.stores() == {3: (8, dict(enumerate(new)))}
 
 
 def test_a_store_with_a_wrong_digest_is_rejected():
-    one, node = client(), FakeNode(3)
-    answer(one, node, [1, 2, 3], digest=12345)
-    assert one.stores() == {}
+    client, node = make_client(), FakeNode(3)
+    answer(client, node, [1, 2, 3], digest=12345)
+    assert client.stores() == {}
 
 
 def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart():
-    one, node = client(), FakeNode(3)
+    client, node = make_client(), FakeNode(3)
     datagrams = [node.says(ACK, 1) for _ in range(200)]
     for i in (0, 1, 4, 3, 150):
-        one.datagram(datagrams[i], 0)
-    assert one.subscription.lost == 2 - 1 + 145
+        client.datagram(datagrams[i], 0)
+    assert client.subscription.lost == 2 - 1 + 145
     for ticks_ms in (9000, 50):
-        one.subscription.subscribe()
-        one.datagram(welcome(one, ticks_ms), 0)
-    one.datagram(FakeNode(3).says(ACK, 1), 0)
-    assert one.subscription.lost == 146
+        client.subscription.subscribe()
+        client.datagram(welcome(client, ticks_ms), 0)
+    client.datagram(FakeNode(3).says(ACK, 1), 0)
+    assert client.subscription.lost == 146
 
 
 def test_rejected_frames_are_counted_and_explained():
-    one = client()
-    one.datagram(protocol.rejected(protocol.TOO_FAST), 0)
-    assert one.subscription.rejected == 1 and "slow down" in one.subscription.rejection
-    one.datagram(protocol.rejected(200), 0)
-    assert "200" in one.subscription.rejection
+    client = make_client()
+    client.datagram(protocol.rejected(protocol.TOO_FAST), 0)
+    assert client.subscription.rejected == 1 and "slow down" in client.subscription.rejection
+    client.datagram(protocol.rejected(200), 0)
+    assert "200" in client.subscription.rejection
 
 
 def test_the_old_version_of_a_node_is_forgotten_after_its_update():
-    one, node = client(), FakeNode(3)
+    client, node = make_client(), FakeNode(3)
     frame = bytes([VERSION + 1 << 4, 1, *cluster_hash(NAME).to_bytes(2, "little"), 3]) + bytes(40)
     node.batch.add(1, -50, b"\2\0\0\0\0\1", frame, len(frame))
-    one.datagram(bytes(node.batch.take()), 0)
-    assert one.other_versions == {3: VERSION + 1}
-    one.datagram(node.says(ACK, 1), 0)
-    assert one.other_versions == {}
+    client.datagram(bytes(node.batch.take()), 0)
+    assert client.other_versions == {3: VERSION + 1}
+    client.datagram(node.says(ACK, 1), 0)
+    assert client.other_versions == {}

@@ -54,7 +54,7 @@ def paths(table, prefix=()):
 
 
 PATHS = list(paths(VALID))
-# All but the names that users choose: chips, keys of the store, and options of Home Assistant.
+# All except user-chosen names: MAC addresses, keys of the store, and Home Assistant options.
 FIXED_PATHS = [path for path in PATHS if "entities" not in path[:-1] and path[-2:-1] != ("boards",)]
 WRONG_VALUES = ["", "x", "²", "².0.0.1", -1, 1 << 40, 1.5, True, [], [[]], ["x"], [0], {"x": 1}]
 WRONG_VALUES += [datetime.date(2026, 1, 1), float("nan")]
@@ -63,7 +63,7 @@ DELETE = object()
 
 @pytest.fixture(scope="module")
 def load(tmp_path_factory):
-    """`load({path: value})` loads VALID with these changes; returns the error's text, or ""."""
+    """`load({path: value})` loads VALID with these changes, and returns the error message or ""."""
     file = tmp_path_factory.mktemp("schema") / "cluster.toml"
 
     def load(changes):
@@ -83,7 +83,7 @@ def load(tmp_path_factory):
             assert "\n" not in text and SECRET[:8] not in text and not PYTHON_ERROR.search(text)
             return text
         for config in cluster.node_config(1), cluster.collector_config():
-            Config(json.loads(json.dumps(config, allow_nan=False)))  # what boards would get
+            Config(json.loads(json.dumps(config, allow_nan=False)))  # as a board would parse it
         return ""
 
     return load
@@ -126,7 +126,7 @@ def test_error_says_what_to_do(load, path, value, advice):
     assert advice in load({path: value})
 
 
-def test_a_key_of_other_digits_than_ascii_is_a_string(load):
+def test_key_of_non_ascii_digits_is_a_string(load):
     assert load({("gateway", "entities", "²"): {}}) == ""
 
 

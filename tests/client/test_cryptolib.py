@@ -1,4 +1,4 @@
-"""`cryptolib` on a host, and the format of frames, compared with well-known libraries."""
+"""The host's `cryptolib` and the frame encryption, checked against reference libraries."""
 
 import hashlib
 import hmac
@@ -15,7 +15,7 @@ KEY = b"0123456789abcdef"
 
 
 @pytest.mark.parametrize("size", [0, 16, 80])
-def test_chained_blocks_are_those_of_the_library(size):
+def test_cbc_matches_the_reference_library(size):
     iv, text = bytes(range(16)), bytes(range(size))
     library = Cipher(algorithms.AES(KEY), modes.CBC(iv))
     encrypted, clear = bytearray(size), bytearray(size)
@@ -29,7 +29,7 @@ def test_chained_blocks_are_those_of_the_library(size):
 
 
 @pytest.mark.parametrize("end", [20, 31, 32, 33, 100, 242])
-def test_a_sealed_frame_is_what_the_protocol_says(end):
+def test_sealed_frame_matches_the_protocol_specification(end):
     frame = bytearray(itertools.islice(itertools.cycle(range(7, 250)), end)) + bytes(8)
     frame[1] = FORWARD
     text = bytes(frame)

@@ -1,4 +1,4 @@
-"""Faults that a user can cause: their words, and that nodes end them by themselves."""
+"""Fault injection: the syntax, and that nodes clear faults on their own."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import WAIT_S
 
-SAID = {
+EXAMPLES = {
     "mute 3 for 10 s": Fault("mute", ((3,),), 100, 10),
     "deafen 3 30%": Fault("deafen", ((3,),), 30),
     "cut 1 to 3": Fault("cut", ((1,), (3,)), 100),
@@ -25,16 +25,16 @@ SAID = {
 }
 
 
-@pytest.mark.parametrize("text", SAID)
-def test_a_fault_is_written_as_it_is_read(text):
-    assert parse(text) == SAID[text] and str(SAID[text]) == text
+@pytest.mark.parametrize("text", EXAMPLES)
+def test_fault_text_round_trips(text):
+    assert parse(text) == EXAMPLES[text] and str(EXAMPLES[text]) == text
 
 
-def test_a_pause_keeps_its_time_in_either_unit():
+def test_pause_accepts_seconds_or_milliseconds():
     assert parse("pause 3 for 2 s") == parse("pause 3 2000 ms")
 
 
-def test_scenarios_write_faults_with_other_signs():
+def test_scenario_separators_are_accepted():
     assert parse("cut 1 to 3") == parse("cut 1->3")
     assert parse("partition 1 2 / 3 4") == parse("partition 1 2|3 4")
 
@@ -44,7 +44,7 @@ def test_scenarios_write_faults_with_other_signs():
     [
         ("", "no such fault"),
         ("mutee 3", "only mute, deafen"),
-        ("mute", "which node"),
+        ("mute", "name a node"),
         ("mute 300", "1 to 223"),
         ("pause 3 500", "500 ms"),
         ("mute 3 3", "only once"),
@@ -73,13 +73,13 @@ def test_scenarios_write_faults_with_other_signs():
         ("partition 1 2 |", "partition 1 2"),
     ],
 )
-def test_an_impossible_fault_is_explained(text, why):
+def test_invalid_fault_is_explained(text, why):
     with pytest.raises(FaultError, match=why):
         parse(text)
 
 
 class RecordingClient:
-    """Replaces a Client: notes the faults that nodes get."""
+    """A fake Client that records the faults sent to nodes."""
 
     def __init__(self):
         self.nodes = dict.fromkeys((1, 2, 3, 4))
@@ -120,7 +120,7 @@ def test_a_client_cannot_switch_real_boards_off():
             FaultInjector(RecordingClient()).do(parse(text), 0)
 
 
-# A client that causes a fault, and is switched off at once.
+# A client that injects a fault and is killed immediately afterwards.
 GONE = """
 import os, signal, sys
 from raftnow.host_ui.client.cluster_config import ClusterConfig

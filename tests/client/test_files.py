@@ -1,4 +1,4 @@
-"""Files that people edit: with any editor, in any folder, with their own comments."""
+"""Hand-edited cluster files: from any editor, in any folder, with the user's comments."""
 
 import pytest
 
@@ -41,7 +41,7 @@ def file(tmp_path):
     return tmp_path / "cluster.toml"
 
 
-def test_a_file_of_notepad_is_read(file):
+def test_file_saved_by_notepad_is_read(file):
     file.write_bytes(b"\xef\xbb\xbf" + NOTED.replace("\n", "\r\n").encode())
     assert ClusterConfig.load(file).name == "garden"
     file.write_bytes(NOTED.encode("utf-16"))
@@ -50,7 +50,7 @@ def test_a_file_of_notepad_is_read(file):
 
 
 @pytest.mark.parametrize("text", [NOTED, TABLES])
-def test_comments_stay_when_the_file_is_saved(file, text):
+def test_saving_preserves_comments(file, text):
     file.write_text(text)
     cluster = ClusterConfig.load(file)
     cluster.boards[0].has_forgotten = True
@@ -76,7 +76,7 @@ def test_the_comment_of_a_board_is_deleted_with_it(file):
     assert [board.chip for board in ClusterConfig.load(file).boards] == ["aa", "cc"]
 
 
-def test_a_symbolic_link_to_the_file_stays(file, tmp_path):
+def test_saving_preserves_a_symbolic_link(file, tmp_path):
     file.write_text(NOTED)
     link = tmp_path / "link.toml"
     link.symlink_to(file)
@@ -96,7 +96,7 @@ def test_a_router_may_have_no_password(file):
     assert Config(cluster.collector_config()).collector.password == ""
 
 
-def test_all_boards_send_with_the_same_power(file):
+def test_txpower_applies_to_nodes_and_collector(file):
     file.write_text(NOTED.replace("{led = 2}", "{txpower = 8}"))
     cluster = ClusterConfig.load(file)
     assert Config(cluster.node_config(1)).txpower == 8
@@ -122,7 +122,7 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
         (TABLES + "faults = true\n", "'faults' at the top"),
     ],
 )
-def test_a_setting_in_the_wrong_table_is_not_overlooked(file, text, location):
+def test_setting_in_the_wrong_table_is_reported(file, text, location):
     file.write_text(text)
     with pytest.raises(ClusterError, match="write " + location):
         ClusterConfig.load(file)

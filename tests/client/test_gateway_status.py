@@ -1,4 +1,4 @@
-"""What a person reads about the active gateway."""
+"""The user-facing description of the gateway's status."""
 
 import pytest
 
@@ -20,7 +20,7 @@ KNOWN = ClusterConfig(
 )
 
 
-def test_which_node_serves_the_broker_and_since_when():
+def test_status_names_the_active_gateway_and_its_uptime():
     described = gateway_status.described(KNOWN, (3, 6, ACTIVE, 3723))
     assert described["what"] is None
     text = "node 3 is the gateway to 10.0.0.5, on channel 6, since 1:02:03"
@@ -45,6 +45,6 @@ def test_which_node_serves_the_broker_and_since_when():
         (99, 0, "node 3 cannot"),
     ],
 )
-def test_what_is_wrong_and_what_to_do(kind, number, what):
+def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
     described = gateway_status.described(KNOWN, (3, 6, kind, number))
     assert what in described["what"] and described["do"]

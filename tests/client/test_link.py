@@ -1,4 +1,4 @@
-"""The socket around the client, against simulated nodes in virtual time."""
+"""The client's UDP link, tested against simulated nodes in virtual time."""
 
 import socket
 import time
@@ -22,7 +22,7 @@ def cluster():
         yield one
 
 
-def test_leader_write_and_equal_stores(cluster):
+def test_write_commits_and_reaches_all_stores(cluster):
     with cluster.link() as link:
         assert link.wait_leader(5) == 1
         command = link.set(4, 2, 34, 5)
@@ -38,34 +38,34 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
         assert link.wait_leader(0) == 3
 
 
-def test_a_slow_network_between_collector_and_host(cluster):
+def test_write_and_read_succeed_over_a_slow_network(cluster):
     cluster.network.delay_ms = 250
     with cluster.link() as link:
         assert link.set(None, 2, 34, 10).state == requests.DONE
         assert link.read(1, 5).values[2] == 34
 
 
-def test_time_goes_on_while_this_host_sleeps(monkeypatch):
-    """The usual clock of Linux stops while the host sleeps."""
+def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
+    """Linux's CLOCK_MONOTONIC stops during suspend."""
     before_ms, real = link_module.clock_ms(), time.clock_gettime_ns
     slept = lambda clock: real(clock) + 10**10 * (clock == time.CLOCK_BOOTTIME)  # noqa: E731
     monkeypatch.setattr(time, "clock_gettime_ns", slept)
     assert link_module.clock_ms() - before_ms >= 10_000
 
 
-def test_frames_that_waited_for_us_are_not_older_than_our_last_look():
-    """The first frame was late. Later the collector's clock starts again at 0."""
+def test_queued_frames_are_not_backdated_before_the_last_poll():
+    """Cases: the first frame was delayed, and the collector's clock restarted at 0."""
     for ticks, times in (
         ((100, 900, 1900), (3210, 4000, 5000)),
         ((9000, 50, 60), (3210, 4990, 5000)),
-        ((None, 50, 60), (4990, 5000, 5000)),  # our own answer to the first
+        ((None, 50, 60), (4990, 5000, 5000)),  # the client's own frame has no ticks
     ):
-        heard = [ReceivedFrame(5000, b"", None, ticks_ms=each) for each in ticks]
-        link_module._date_back(heard, 3210)
-        assert tuple(one.at_ms for one in heard) == times
+        frames = [ReceivedFrame(5000, b"", None, ticks_ms=each) for each in ticks]
+        link_module._date_back(frames, 3210)
+        assert tuple(one.at_ms for one in frames) == times
 
 
-def test_a_new_leader_after_the_first_is_gone(cluster):
+def test_wait_leader_finds_the_successor_of_a_dead_leader(cluster):
     with cluster.link() as link:
         link.wait_leader(5)
         cluster.kill(1)
@@ -73,8 +73,8 @@ def test_a_new_leader_after_the_first_is_gone(cluster):
 
 
 @pytest.mark.parametrize("is_first", [True, False])
-def test_a_write_at_the_moment_when_the_leader_dies_goes_to_the_next_one(cluster, is_first):
-    """It is applied only once, though two nodes were asked."""
+def test_write_fails_over_when_the_leader_dies(cluster, is_first):
+    """It is applied only once, although it was sent to two nodes."""
     with cluster.link() as link:
         link.wait_leader(5)
         if not is_first:  # so that it has a session
@@ -87,7 +87,7 @@ def test_a_write_at_the_moment_when_the_leader_dies_goes_to_the_next_one(cluster
         assert link.read(2, 5).values[2] == 34
 
 
-def test_a_rejected_change(cluster):
+def test_failed_compare_and_set_is_rejected(cluster):
     with cluster.link() as link:
         command = link.ask("cas", 1, 2, (9, 1), 5)
         assert command.state == requests.STATE_REJECTED and "compare-and-set failed" in command.text
@@ -106,7 +106,7 @@ def test_wrong_secret_is_named(cluster):
             link.wait_leader(0.5)
 
 
-def test_nobody_at_the_port(monkeypatch):
+def test_closed_port_is_reported(monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", 0))
@@ -116,7 +116,7 @@ def test_nobody_at_the_port(monkeypatch):
             link.wait_leader(WAIT_S)
 
 
-def test_a_collector_that_serves_others_says_so(monkeypatch):
+def test_full_collector_is_reported(monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as collector:
         collector.bind(("127.0.0.1", 0))
@@ -127,7 +127,7 @@ def test_a_collector_that_serves_others_says_so(monkeypatch):
                 link.wait_leader(WAIT_S)
 
 
-def test_a_silent_collector(cluster, monkeypatch):
+def test_silent_collector_is_reported(cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     cluster.network.is_down = True
     with cluster.link() as link:
@@ -135,7 +135,7 @@ def test_a_silent_collector(cluster, monkeypatch):
             link.wait_leader(2)
 
 
-def test_a_change_whose_answer_is_lost_may_be_committed(cluster, monkeypatch):
+def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
 
     def go_down_after_a_forward(datagram):
@@ -149,7 +149,7 @@ def test_a_change_whose_answer_is_lost_may_be_committed(cluster, monkeypatch):
 
 
 def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypatch):
-    """The host was busy when the program started, or slept later."""
+    """The host was busy at startup, or was suspended later."""
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
     with cluster.link() as link:
         for _ in range(2):
@@ -161,14 +161,14 @@ def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypat
         assert link.run(lambda: "nothing heard" in link.diagnosis(), 3)
 
 
-def test_at_the_start_there_is_no_diagnosis_until_nodes_had_time(cluster):
+def test_no_diagnosis_during_startup(cluster):
     with cluster.link() as link:
         diagnoses = set()
         link.run(lambda: diagnoses.add(link.diagnosis()) or link.leader() is not None, 5)
         assert diagnoses == {""}
 
 
-def test_an_unknown_host():
+def test_unknown_host_is_reported():
     with pytest.raises(LinkError, match="cannot reach"):
         Link("no such host", 5310, "test", b"x" * 32)
 
@@ -186,18 +186,18 @@ def test_a_flood_does_not_block_the_caller():
 
 
 def test_noise_does_not_hide_the_leader(cluster):
-    with cluster.link() as link, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as stranger:
+    with cluster.link() as link, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other_socket:
 
         def has_leader():
             for _ in range(20):
                 cluster.inject(b"noise")
-                stranger.sendto(b"noise", link._socket.getsockname())
+                other_socket.sendto(b"noise", link._socket.getsockname())
             return link.leader() == 1
 
         assert link.run(has_leader, 5)
 
 
-def test_frames_that_waited_for_us_have_the_time_at_which_they_were_heard(cluster):
+def test_queued_frames_are_backdated_to_their_reception_time(cluster):
     with cluster.link() as link:
         link.wait_leader(5)
         before_ms = link.now_ms()

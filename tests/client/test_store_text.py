@@ -1,4 +1,4 @@
-"""The store as text: commands in words, and what a person types."""
+"""Formatting of commands, and parsing of the keys and values that a user types."""
 
 import pytest
 from hypothesis import given
@@ -27,7 +27,7 @@ def test_a_key_can_be_typed_as_it_is_shown(key):
     try:
         check_key(key)
     except ValueError:
-        return  # digits become a number, not a name
+        return  # digits are parsed as a number, not a name
     assert read_key(str(key)) == key
 
 
@@ -47,18 +47,18 @@ def test_a_key_can_be_typed_as_it_is_shown(key):
         ("²34", None, "²34"),
     ],
 )
-def test_a_typed_value_gets_the_type_of_the_old_one(text, present, value):
+def test_parsed_value_keeps_the_type_of_the_current_value(text, present, value):
     (again,) = read_values("set", present, text)
     assert again == value and type(again) is type(value)
 
 
 @pytest.mark.parametrize("text", ["21.5", "ON", "", "1e3", "²", "0x10"])
-def test_a_number_stays_a_number(text):
+def test_integer_key_rejects_a_non_integer_value(text):
     with pytest.raises(ValueError, match=f"an integer, as there is one .*, not “{text}”"):
         read_values("set", 21, text)
 
 
-def test_add_takes_a_number_and_an_expected_value_has_the_type_of_the_old_one():
+def test_add_needs_an_integer_and_cas_uses_the_current_type():
     assert read_values("add", "on", "22.0") == [22]
     with pytest.raises(ValueError, match="value must be an integer, not “on”"):
         read_values("add", None, "on")
@@ -69,7 +69,7 @@ def test_add_takes_a_number_and_an_expected_value_has_the_type_of_the_old_one():
     assert read_values("delete", 1) == []
 
 
-def test_a_wrong_key_is_explained():
+def test_invalid_key_is_explained():
     for text in ("70000", "", "k" * 33):
         with pytest.raises(ValueError, match="a key is an integer of 0 to 65535, or a string"):
             read_key(text)
@@ -87,13 +87,13 @@ def test_a_wrong_key_is_explained():
         ("delete", "lamp", (), 'delete "lamp"'),
     ],
 )
-def test_commands_are_built_read_and_written_as_text(what, key, values, text):
+def test_commands_are_encoded_parsed_and_formatted(what, key, values, text):
     command = CHANGES[what](key, *values)
     assert parsed_command(command) == (what, key, values)
     assert command_text(command) == entry_text(COMMAND, command) == text
 
 
-def test_the_text_of_an_entry_names_all_its_commands():
+def test_entry_text_lists_all_its_commands():
     data = commands_entry(7, 1, 0, set_command(1, 2), add_command("n", -4))
     assert entry_text(SESSION_COMMAND, data) == 'set key 1 to 2, add -4 to "n"'
     data = commands_entry(7, 1, 0, set_command(1, 2), fence=metadata_fence(4, 3))
@@ -102,8 +102,8 @@ def test_the_text_of_an_entry_names_all_its_commands():
     assert entry_text(NOOP, b"") == "the first entry of a new leader"
 
 
-def test_control_codes_in_texts_do_not_reach_the_terminal():
-    """Names and values with codes that would move the cursor or clear the terminal."""
+def test_control_characters_are_escaped():
+    """Keys and values contain escape sequences that would move the cursor or clear the screen."""
     name, value = "\x1b[2Jlamp", "on\x1b]0;mine\x07 \x9b1m"
     texts = [key_text(name), command_text(set_command(name, value))]
     for text in [*texts, change_text(name, value, "off"), value_text(value)]:

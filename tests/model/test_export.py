@@ -1,4 +1,4 @@
-"""Recordings as a CSV table."""
+"""CSV export of recordings."""
 
 import csv
 
@@ -73,19 +73,19 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
             assert row[name] == str(getattr(item.message, name)), name
 
 
-def test_entries_and_times_in_a_row(tmp_path):
+def test_row_contains_entries_and_timestamps(tmp_path):
     frame = encoded(APPEND, term=4, entries=[(3, NOOP, b""), (4, COMMAND, b"\xab\xcd")])
     [row] = rows(export.frames_csv(recorded(tmp_path / "a.raftlog", [received(frame, 1500)])))
     assert row["entries"] == "3:0: 4:1:abcd" and row["mac"] == "02:00:00:00:00:07"
     assert (row["utc"], row["rssi_dbm"]) == ("2023-11-14T22:13:21.500Z", "-61")
 
 
-def test_the_command_line(tmp_path, items):
+def test_export_and_replay_commands_print_every_item(tmp_path, items):
     path = recording(tmp_path / "a.raftlog", items)
     assert len(CliRunner().invoke(cli.app, ["export", path]).stdout.splitlines()) == 1 + len(items)
     lines = CliRunner().invoke(cli.app, ["replay", path, "--lines"]).stdout.splitlines()
     assert len(lines) == len(load_history(path).events)
 
 
-def test_a_spreadsheet_gets_no_formula():
+def test_spreadsheet_formulas_are_escaped():
     assert export._line(["=HYPERLINK(1)", "@a", -4, "-40"]) == b"'=HYPERLINK(1),'@a,-4,-40\r\n"

@@ -1,4 +1,4 @@
-"""Filters, and frames as text."""
+"""Filters, frame formatting and frame search."""
 
 import pytest
 
@@ -33,7 +33,7 @@ LINE = {"type": "RequestVote", "node": [4, 255], "term": 7, "rssi": -40, "droppe
         ("term:x", False),
     ],
 )
-def test_filters(text, holds):
+def test_filter_matches_fields_and_text(text, holds):
     assert Filter(text, LINE).matches("Hello World", LINE.get) is holds
 
 
@@ -46,7 +46,7 @@ def test_filters(text, holds):
         ("term>" + "9" * 5000, "write a number after >"),
     ],
 )
-def test_a_wrong_filter_is_explained(text, words):
+def test_invalid_filter_is_explained(text, words):
     with pytest.raises(FilterError, match=words.replace("?", r"\?")):
         Filter(text, LINE)
 
@@ -59,7 +59,7 @@ def history():
     return live
 
 
-def test_going_back_gives_each_item_once_and_in_order(history):
+def test_reverse_iteration_yields_each_item_once_in_order(history):
     back = list(history.before(1800))
     assert [number for number, _ in back] == list(range(1800, 0, -1))
     assert [pack(item) for _, item in reversed(back)] == [pack(item) for item in history.items()]
@@ -81,12 +81,12 @@ def test_every_frame_has_a_line_and_all_its_fields(history):
     assert types >= {ACK, APPEND, VOTE} and types <= set(TYPE_NAMES)
 
 
-def test_a_damaged_recording_has_states_that_nobody_knows():
+def test_unknown_hello_state_is_shown_as_a_number():
     assert frames.described(make_message(HELLO, 1, 1, state=2)).endswith(": joined")
     assert frames.described(make_message(HELLO, 1, 1, state=4)).endswith(": state 4")
 
 
-def test_a_search_follows_the_moment(history):
+def test_search_follows_the_playback_position(history):
     filter = Filter("type:append", frames.NAMES)
     whole = frames.Search(history, filter, most=10_000)
     whole.go(history.count, lambda: True)
@@ -99,7 +99,7 @@ def test_a_search_follows_the_moment(history):
         assert [record[0] for record in search.found] == expected
 
 
-def test_a_search_without_enough_time_goes_on_later(history):
+def test_interrupted_search_resumes(history):
     search, calls = frames.Search(history, Filter("type:append", frames.NAMES)), iter(range(10**6))
     search.go(1800, lambda: next(calls) % 7 != 6)
     first = len(search.found)

@@ -1,4 +1,4 @@
-"""The checker finds the bugs of nodes, without a window."""
+"""The trace checker detects bugs planted in a node, without the viewer."""
 
 import time
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("name", bugs.BUGS)
-def test_a_bug_in_one_node_is_noticed_live_and_in_the_recording(name, tmp_path):
+def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     record = str(tmp_path / "x.raftlog")
     with bugs.BrokenDemo(name, file=tmp_path / "cluster.toml") as running:
         with Watch(running.cluster, record) as watching:

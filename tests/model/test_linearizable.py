@@ -1,4 +1,4 @@
-"""The check of histories: it agrees with a slow and simple one, and explains violations."""
+"""The linearizability checker: it agrees with a brute-force oracle, and explains violations."""
 
 import json
 import random
@@ -21,7 +21,7 @@ def typed(text):
 
 
 def parse(lines):
-    """Parse a history, written as in host_ui/model/linearizable.py."""
+    """Parse a history in the text form of host_ui/model/linearizable.py."""
     history = OperationHistory()
     for line in filter(None, map(str.strip, lines.split("\n"))):
         asked, has_answer, seen = line.partition(" =")
@@ -47,12 +47,12 @@ def parse(lines):
 
 
 GOOD = {
-    "nothing was asked": "",
-    "a read beside a write sees the old value or the new one": """
+    "an empty history": "",
+    "a read concurrent with a write sees the old value or the new one": """
         10 50 a set 0 1 committed
         20 30 b read 0 = 0
         40 45 b read 0 = 1""",
-    "two writes side by side, the first one last": """
+    "two concurrent writes, the first one linearized last": """
         10 50 a set 0 1 committed
         20 60 b set 0 2 committed
         70 80 a read 0 = 1""",
@@ -68,7 +68,7 @@ GOOD = {
         10 20 a set 0 1 committed
         30 40 b read 0 stale 1/1 = 1
         50 60 b read 0 stale 1/2 = 0""",
-    "the whole store": """
+    "reads of the entire store": """
         10 50 a set 0 1 committed
         10 50 a set 1 1 committed
         20 30 b read all = 0=1 1=0
@@ -97,32 +97,32 @@ BAD = {
         20 60 b cas 0 0 2 committed""",
         "ab",
     ),
-    "a certain no that shows up": (
+    "a rejected write that takes effect": (
         """
         10 20 a set 0 1 no 17
         30 40 b read 0 = 1""",
         "b",
     ),
-    "an indeterminate write that was there and is not": (
+    "an indeterminate write that appears and disappears": (
         """
         10 - a set 0 1 indeterminate
         20 30 b read 0 = 1
         40 50 c read 0 = 0""",
         "bc",
     ),
-    "a whole read that misses a write": (
+    "a read of the entire store that misses a write": (
         """
         10 20 a set 1 1 committed
         30 40 b read all = 0=0 1=0""",
         "ab",
     ),
-    "a stale read of what nobody has asked for yet": (
+    "a stale read of a future write": (
         """
         10 20 b read 0 stale 1/1 = 1
         30 40 a set 0 1 committed""",
         "b",
     ),
-    "a node that goes back": (
+    "non-monotonic stale reads": (
         """
         10 20 a set 0 1 committed
         30 40 b read 0 stale 1/1 = 1
@@ -149,7 +149,7 @@ def test_a_linearizable_history_is_accepted(name):
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_another_history_is_rejected(name):
+def test_non_linearizable_history_is_rejected(name):
     lines, named = BAD[name]
     verdict = check(parse(lines))
     assert not verdict.ok and not verdict.undecided
@@ -157,7 +157,7 @@ def test_another_history_is_rejected(name):
     assert clients >= set(named), explained(verdict)
 
 
-def test_keys_can_be_empty_or_have_a_string():
+def test_missing_keys_and_string_values_are_supported():
     good = """
         10 20 a set "lamp" "on" committed
         30 40 b read all = "lamp"="on"
@@ -177,19 +177,19 @@ def explained(verdict):
     return "\n".join(verdict.lines())
 
 
-# A slow and simple check of one key, with the real state machine.
+# A brute-force oracle for one key, using the real state machine.
 
 VALUES = st.sampled_from((0, 1, "x", None))
 NEAR_MAX = (1 << 31) - 2
 
 
 def applied(store, operation):
-    """The code with which `store` answers a change."""
+    """Apply a write to `store`, and return its result code."""
     return store.apply(CHANGES[operation.kind](operation.key, *operation.arguments))
 
 
 def fits(store, operation):
-    """True if `store` gives the same answer; it has applied the operation then."""
+    """Apply `operation` to `store`, and return True if the response is the recorded one."""
     code = COMMITTED if operation.kind == "read" else applied(store, operation)
     is_right = operation.kind != "read" or store.get(operation.key) == operation.value
     return operation.code == INDETERMINATE or code == operation.code and is_right
@@ -201,11 +201,10 @@ def precedes(a, b):
     return a.returned_us < b.called_us
 
 
-def can_be(history):
-    """Try all orders, with and without each indeterminate change: True if one gives these
-    answers."""
+def is_linearizable(history):
+    """Return True if some order, with or without each indeterminate write, fits the responses."""
 
-    def goes_on(snapshot_data, left):
+    def search(snapshot_data, left):
         if all(operation.code == INDETERMINATE for operation in left):
             return True
         for operation in left:
@@ -214,16 +213,16 @@ def can_be(history):
                 continue
             store = KeyValueStore()
             store.restore(snapshot_data)
-            if fits(store, operation) and goes_on(store.snapshot(), rest):
+            if fits(store, operation) and search(store.snapshot(), rest):
                 return True
         return False
 
-    return goes_on(KeyValueStore().snapshot(), [o for o in history.operations if o.code != BUSY])
+    return search(KeyValueStore().snapshot(), [o for o in history.operations if o.code != BUSY])
 
 
 @st.composite
 def received(draw):
-    """(a history of a real state machine, the same with one answer or time changed)."""
+    """Draw a history of a real state machine, and a copy with one response or time mutated."""
     history, store = OperationHistory(), KeyValueStore()
     key = draw(st.sampled_from((0, "a")))
     snapshots = [store.snapshot()]
@@ -274,10 +273,10 @@ def received(draw):
 
 @given(received())
 @settings(max_examples=300, deadline=None)
-def test_the_result_is_the_same_as_by_trying_all_orders(both):
+def test_verdict_matches_brute_force(both):
     real, changed = both
     assert check(real).ok, str(real)
-    expected = can_be(changed)
+    expected = is_linearizable(changed)
     verdict = check(changed)
     event("can be" if expected else "cannot")
     assert verdict.ok is expected, str(changed)
@@ -287,7 +286,7 @@ def test_the_result_is_the_same_as_by_trying_all_orders(both):
 
 
 def long_history(seed, operations=4000, keys=10, kinds=("set", "set", "cas", "add", "read", "all")):
-    """20 clients that use a real store, each with one operation at a time."""
+    """Generate a history of 20 clients, each with one operation in flight at a time."""
     rng = random.Random(seed)
     free_at = {"c%d" % client: rng.randrange(1000) for client in range(20)}
     asked = []
@@ -326,7 +325,7 @@ def test_a_long_history_needs_few_states(seed):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_one_old_value_in_a_long_history_is_found_and_explained(seed):
+def test_one_stale_value_in_a_long_history_is_found_and_explained(seed):
     history = long_history(seed, operations=2000, keys=20)
     reads = [n for n, o in enumerate(history.operations) if o.kind == "read" and o.key is not None]
     position = reads[len(reads) * 3 // 4]

@@ -1,4 +1,4 @@
-"""What we know about logs, compared with the real logs of nodes that follow §5.3."""
+"""Logs inferred from frames, checked against the real logs of nodes that follow §5.3."""
 
 import pytest
 
@@ -13,7 +13,7 @@ def terms(log, last=None):
 
 
 def appended(log, prev, entries):
-    """A follower's log, a list of terms, after AppendEntries: only a conflict deletes (§5.3)."""
+    """Apply AppendEntries to a log (a list of terms): only a conflict truncates it (§5.3)."""
     log = list(log)
     for at, term in enumerate(entries, prev):
         if at < len(log) and log[at] != term:
@@ -24,8 +24,8 @@ def appended(log, prev, entries):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_a_log_is_never_wrong_about_its_node(seed):
-    """From segments of logs, of which some are missed, we never conclude a wrong term."""
+def test_observed_log_never_contradicts_the_real_log(seed):
+    """Even when some segments are missed, no wrong term is inferred."""
     rng = Rng(seed)
     node, known, leader, term = [], None, [], 0
     for _ in range(60):
@@ -39,7 +39,7 @@ def test_a_log_is_never_wrong_about_its_node(seed):
         segment = leader[prev : prev + rng.below(5)]
         node = appended(node, prev, segment)
         if rng.one_in(4):
-            continue  # nobody heard it
+            continue  # the frame was missed
         received = ObservedLog.segment(prev, leader[prev - 1] if prev else 0, segment)
         known = received if known is None else known.with_segment(received)
         for index in range(max(1, prev), prev + len(segment) + 1):
@@ -53,12 +53,11 @@ def test_a_log_is_never_wrong_about_its_node(seed):
 def test_a_gap_within_a_term_is_filled():
     log = ObservedLog.segment(3, 1, [1, 2]).with_segment(ObservedLog.segment(9, 2))
     assert terms(log) == [None, None, 1, 1, 2, 2, 2, 2, 2]
-    assert (
-        log.with_segment(ObservedLog.segment(12, 3)).first == 12
-    )  # the entries between may be of term 2 or 3
+    # The entries in between may be of term 2 or 3.
+    assert log.with_segment(ObservedLog.segment(12, 3)).first == 12
 
 
-def test_a_conflict_deletes_what_follows_and_nothing_else_does():
+def test_only_a_conflict_truncates_the_log():
     log = ObservedLog.segment(0, 0, [1, 1, 1, 2, 2])
     assert terms(log.with_segment(ObservedLog.segment(1, 1, [1]))) == [1, 1, 1, 2, 2]
     assert terms(log.with_segment(ObservedLog.segment(3, 1, [3]))) == [1, 1, 1, 3]
@@ -72,29 +71,29 @@ def test_an_impossible_log_is_rejected():
             ObservedLog(runs, last)
 
 
-def test_figure_6_from_frames():
-    """Followers have what they acknowledge. An old leader has an entry that no other node has."""
-    air = FrameSource()
-    air.append(1, 1, 0, 0, [(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])
-    air.says(2, ACK, 1, flags=SUCCESS, index=3)
-    air.says(3, ACK, 1, flags=SUCCESS, index=2)
-    air.append(1, 1, 3, 1, [(1, 1, b"lost")])
-    air.append(2, 2, 3, 1, [(2, 0, b"")], commit=3)
-    air.says(3, ACK, 2, flags=SUCCESS, index=4)
-    nodes = air.model.nodes
+def test_logs_of_figure_6_are_inferred_from_frames():
+    """Followers hold what they ack. An old leader has an entry that no other node has."""
+    source = FrameSource()
+    source.append(1, 1, 0, 0, [(1, 0, b""), (1, 1, b"a"), (1, 1, b"b")])
+    source.says(2, ACK, 1, flags=SUCCESS, index=3)
+    source.says(3, ACK, 1, flags=SUCCESS, index=2)
+    source.append(1, 1, 3, 1, [(1, 1, b"lost")])
+    source.append(2, 2, 3, 1, [(2, 0, b"")], commit=3)
+    source.says(3, ACK, 2, flags=SUCCESS, index=4)
+    nodes = source.model.nodes
     assert [terms(nodes[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
-    assert air.model.holders(4, 2) == [3]  # the leader states its own flash in its next frame
-    assert air.model.entry(4, 2) == (0, b"") and air.model.entry(4, 1) == (1, b"lost")
-    air.append(2, 2, 4, 2, commit=4)
-    assert air.model.is_committed(4, 2) and not air.model.is_committed(4, 1)
-    assert air.model.is_overruled(4, 1) and not air.model.is_overruled(5, 1)
-    air.says(1, ACK, 2, flags=SUCCESS, index=4)
+    assert source.model.holders(4, 2) == [3]  # the leader reports its durable index in its next frame
+    assert source.model.entry(4, 2) == (0, b"") and source.model.entry(4, 1) == (1, b"lost")
+    source.append(2, 2, 4, 2, commit=4)
+    assert source.model.is_committed(4, 2) and not source.model.is_committed(4, 1)
+    assert source.model.is_overruled(4, 1) and not source.model.is_overruled(5, 1)
+    source.says(1, ACK, 2, flags=SUCCESS, index=4)
     assert terms(nodes[1].log) == [1, 1, 1, 2]
 
 
-def test_a_node_states_its_last_entry():
-    air = FrameSource()
-    air.says(2, VOTE_REQUEST, 5, last_index=9, last_term=4)
-    assert air.model.nodes[2].log == ObservedLog([(9, 4)], 9)
-    air.says(2, STATUS, 5, role=FOLLOWER, last_index=7, last_term=3)
-    assert air.model.nodes[2].log == ObservedLog([(7, 3)], 7)
+def test_reported_last_entry_ends_the_observed_log():
+    source = FrameSource()
+    source.says(2, VOTE_REQUEST, 5, last_index=9, last_term=4)
+    assert source.model.nodes[2].log == ObservedLog([(9, 4)], 9)
+    source.says(2, STATUS, 5, role=FOLLOWER, last_index=7, last_term=3)
+    assert source.model.nodes[2].log == ObservedLog([(7, 3)], 7)

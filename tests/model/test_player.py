@@ -1,4 +1,4 @@
-"""The player: which moment it shows."""
+"""The player: pausing, seeking and speed."""
 
 import pytest
 
@@ -25,7 +25,7 @@ def player(live):
     return Player(live, live=True)
 
 
-def test_live_shows_the_newest_moment(player, live, items):
+def test_live_player_shows_the_newest_state(player, live, items):
     player.advance(100)
     assert player.live and player.model is live.model and player.at_ms == live.last_ms
     play(live, items[1000:])
@@ -33,7 +33,7 @@ def test_live_shows_the_newest_moment(player, live, items):
     assert player.at_ms == live.last_ms
 
 
-def test_it_pauses_and_goes_on_from_there(player, live, items):
+def test_playback_resumes_where_it_was_paused(player, live, items):
     player.advance(0)
     player.toggle()
     held_ms, before = player.at_ms, state(player.model)
@@ -48,7 +48,7 @@ def test_it_pauses_and_goes_on_from_there(player, live, items):
     assert player.live and player.model is live.model
 
 
-def test_slow_motion_leaves_the_present_and_fast_motion_catches_up(player, live):
+def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, live):
     player.change_speed(1)
     assert player.live and player.speed == 1
     player.change_speed(-3)

@@ -1,4 +1,4 @@
-"""Recordings: they contain everything, and damage costs only damaged lines."""
+"""Recordings: they are lossless, and corruption loses only the affected lines."""
 
 import contextlib
 import io
@@ -33,7 +33,7 @@ HEADER = header(HASH, 77)
 
 
 def straight(items):
-    """A model that has taken `items`."""
+    """Return a model that has processed `items` directly."""
     model = Model()
     for item in items:
         apply(model, item)
@@ -41,7 +41,7 @@ def straight(items):
 
 
 def play(live, items):
-    """Let `live` take `items`."""
+    """Feed `items` to `live`."""
     for item in items:
         if isinstance(item, Note):
             live.note(item.at_ms, item.node, item.text)
@@ -56,13 +56,13 @@ def items():
 
 @pytest.fixture
 def file(tmp_path, items):
-    """A recording of `items`, from the first one on."""
+    """A recording of all `items`."""
     path = tmp_path / "one.raftlog"
     RecordingWriter(path, [HEADER, *map(pack, items)]).close()
     return path
 
 
-def test_the_random_recording_has_everything(items):
+def test_random_recording_covers_all_event_kinds(items):
     model = straight(items)
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
@@ -70,7 +70,7 @@ def test_the_random_recording_has_everything(items):
     assert len({item.reason for item in items if isinstance(item, ReceivedFrame)}) > 3
 
 
-def test_more_ticks_change_nothing(items):
+def test_state_does_not_depend_on_tick_frequency(items):
     model, often, now_ms = Model(), Model(), items[0].at_ms
     for item in items:
         for at_ms in range(now_ms, item.at_ms, 70):
@@ -82,7 +82,7 @@ def test_more_ticks_change_nothing(items):
     assert state(often) == state(model)
 
 
-def test_a_recording_returns_what_was_heard(file, items):
+def test_recording_round_trips(file, items):
     assert file.stat().st_mode & 0o777 == 0o600, "only its owner may read it"
     with Recording(file) as recording:
         back = list(recording.items())
@@ -102,7 +102,7 @@ def test_a_recording_returns_what_was_heard(file, items):
     assert state(load_history(file).model) == state(straight(items))
 
 
-def test_a_live_recording_has_what_came_before_and_what_follows(tmp_path, items):
+def test_live_recording_includes_earlier_and_later_items(tmp_path, items):
     live = Live(CLUSTER, 0)
     play(live, items[:1000])
     writer = live.record(tmp_path / "goes-on.raftlog")
@@ -113,8 +113,8 @@ def test_a_live_recording_has_what_came_before_and_what_follows(tmp_path, items)
     assert history.wall_ms == live.wall_ms and history.count == live.count
 
 
-def test_damage_costs_only_damaged_lines(items, tmp_path):
-    """A file that ends anywhere, for example after a power cut, or has wrong bytes in it."""
+def test_corruption_loses_only_the_affected_lines(items, tmp_path):
+    """The file is truncated anywhere, as after a power cut, or has a corrupt byte."""
     lines = [HEADER, *map(pack, items[:40])]
     whole = b"".join(lines)
     path = tmp_path / "damaged.raftlog"
@@ -136,7 +136,7 @@ GOOD = [json.loads(pack(item)) for item in RandomRecording(1).items(60)]
 @settings(max_examples=150, deadline=None)
 @given(st.sampled_from(GOOD), st.sampled_from(("at_ms", "frame", "mac", "text", "x")), odd)
 @pytest.mark.slow
-def test_a_line_with_any_content_does_no_harm(good, name, value):
+def test_arbitrary_line_content_does_not_crash(good, name, value):
     line = json.dumps(good | {name: value}).encode() + b"\n"
     with contextlib.suppress(ValueError):
         straight([Unpacker(HASH).unpack(line)])
@@ -172,7 +172,7 @@ def test_an_existing_file_is_not_overwritten(file):
 
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="there is no /dev/full here")
-def test_a_full_disk_is_an_error_in_words(tmp_path):
+def test_full_disk_raises_a_recording_error(tmp_path):
     writer = RecordingWriter(tmp_path / "full.raftlog")
     full = os.open("/dev/full", os.O_WRONLY)
     os.dup2(full, writer._file.fileno())
@@ -181,7 +181,7 @@ def test_a_full_disk_is_an_error_in_words(tmp_path):
         writer.write(HEADER)
 
 
-def test_time_does_not_go_back(tmp_path):
+def test_lines_that_go_back_in_time_are_skipped(tmp_path):
     path = tmp_path / "back.raftlog"
     notes = [Note(at_ms, None, "x") for at_ms in (10, 20, 15, 20, 30)]
     RecordingWriter(path, [HEADER, *map(pack, notes)]).close()

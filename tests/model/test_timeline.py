@@ -1,4 +1,4 @@
-"""Any moment of the history is shown as it was."""
+"""Any past state can be rebuilt exactly from the history."""
 
 import random
 
@@ -14,7 +14,7 @@ from tests.random_recording import CLUSTER, RandomRecording, state
 
 @pytest.fixture(autouse=True)
 def many_copies(monkeypatch):
-    """Copies of the model as in a long history, though there are few items."""
+    """Checkpoint as often as a long history would, although there are few items."""
     monkeypatch.setattr(timeline, "COPY_EVERY", 20)
     monkeypatch.setattr(timeline, "COPIES_MAX", 15)
 
@@ -39,14 +39,14 @@ def replay(tmp_path, live):
 
 
 def at(items, at_ms):
-    """The model at a moment, from all items before it."""
+    """Build the model at `at_ms` directly from all earlier items."""
     model = straight([item for item in items if item.at_ms <= at_ms])
     model.tick(at_ms)
     return model
 
 
 @pytest.mark.parametrize("kind", ["live", "replay"])
-def test_any_moment_is_as_it_was(request, items, kind):
+def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
     history = request.getfixturevalue(kind)
     moments = random.Random(1)
     cursor = Cursor(history)
@@ -60,7 +60,7 @@ def test_any_moment_is_as_it_was(request, items, kind):
     assert state(history.model) == state(straight(items))
 
 
-def test_step_by_step_forward_and_back(live, items):
+def test_cursor_steps_forward_and_back(live, items):
     cursor = Cursor(live)
     model = Model()
     hashes = [state(model)]
@@ -81,8 +81,8 @@ def test_step_by_step_forward_and_back(live, items):
     assert cursor.number == 900
 
 
-def test_a_step_back_after_silence(live, items):
-    """Nodes became silent between two items. One step back leads to the item before."""
+def test_step_back_undoes_silence(live, items):
+    """Nodes became silent between two items. One step back returns to the previous item."""
     gap = next(n for n in range(1, 900) if items[n].at_ms - items[n - 1].at_ms > 1900)
     cursor = Cursor(live)
     cursor.go(items[gap].at_ms - 1)
@@ -91,7 +91,7 @@ def test_a_step_back_after_silence(live, items):
     assert state(cursor.model) == state(straight(items[: gap - 1]))
 
 
-def test_the_live_model_goes_on_while_a_cursor_stays(items):
+def test_cursor_is_unaffected_by_new_live_items(items):
     live = Live(CLUSTER, 0)
     play(live, items[:500])
     cursor = Cursor(live)
@@ -103,7 +103,7 @@ def test_the_live_model_goes_on_while_a_cursor_stays(items):
     assert state(cursor.model) == state(live.model) == state(straight(items))
 
 
-def test_forgotten_moments_cannot_be_shown(items):
+def test_cursor_skips_evicted_items(items):
     live = Live(CLUSTER, 0, keep_ms=5_000)
     play(live, items[:200])
     cursor = Cursor(live)
@@ -119,7 +119,7 @@ def test_forgotten_moments_cannot_be_shown(items):
 
 @pytest.mark.parametrize("keep_ms", [10_000, 10**9])
 def test_memory_is_bounded(monkeypatch, keep_ms):
-    """Old items are forgotten, and also if there are too many."""
+    """Items are evicted by age, and by count."""
     monkeypatch.setattr(timeline, "LINES_MAX", 500)
     live, recording = Live(CLUSTER, 0, keep_ms=keep_ms), RandomRecording(5)
     for _ in range(3):
@@ -155,8 +155,8 @@ def test_silence_without_new_frames_is_an_event(live):
     assert state(cursor.model) == state(live.model)
 
 
-def test_an_older_frame_counts_as_of_now(items):
-    """Even if the clock went back, the recording is the same as what the model took."""
+def test_frame_with_an_older_timestamp_is_clamped_to_now(items):
+    """Even if the clock goes back, the recording matches what the model processed."""
     live = Live(CLUSTER, 0)
     play(live, items[:100])
     live.tick(live.last_ms + 1700)

@@ -1,4 +1,4 @@
-"""The checker: for each invariant, frames that break it, and frames that nearly do."""
+"""The trace checker: for each invariant, frames that violate it and frames that nearly do."""
 
 import pytest
 from typer.testing import CliRunner
@@ -39,7 +39,7 @@ CLIENT_ID = FIRST_CLIENT_ID
 
 
 class FrameSequence:
-    """Frames as a collector would hear them: `frames` are (src, type, term, fields)."""
+    """Frames as a collector would receive them. `frames` are (src, type, term, fields)."""
 
     def __init__(self, frames=()):
         self.now_ms = 1000
@@ -47,7 +47,7 @@ class FrameSequence:
         self.received = [self.says(*frame[:3], **frame[3]) for frame in frames]
 
     def says(self, src, kind, term, /, **fields):
-        """A frame of node `src`; `lost`: how many before it were not heard."""
+        """Build a frame from node `src`. `lost` is the number of frames missed before it."""
         self.now_ms += 10
         who = src, fields.pop("incarnation", 1)
         secrets = SecretRing(SECRET)
@@ -84,12 +84,12 @@ def status(src, term, index=0, **fields):
     return src, STATUS, term, {**given, "role": FOLLOWER, **fields}
 
 
-TOLD = (1, RESULT, 3, {"dst": CLIENT_ID, "code": COMMITTED, "index": 5, "entry_term": 3})
-ASKS = (CLIENT_ID, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
+CONFIRM = (1, RESULT, 3, {"dst": CLIENT_ID, "code": COMMITTED, "index": 5, "entry_term": 3})
+READ = (CLIENT_ID, POLL, 0, {"dst": 2, "request": 7, "level": LINEARIZABLE})
 SET = (3, COMMAND, b"set it to 1")
 OTHER = (3, COMMAND, b"set it to 2")
 
-# (invariant, frames of which the last one breaks it, frames that nearly do)
+# {case: (invariant, frames of which the last one violates it, frames that nearly do)}
 CASES = {
     "two leaders": (
         trace_checker.ELECTION,
@@ -110,7 +110,7 @@ CASES = {
             votes(3, 3, 2, flags=GRANTED | PRE_VOTE),
             votes(3, 3, 2, flags=0),
             votes(3, 4, 2),
-            votes(3, 4, 1, incarnation=2),  # the same id after its flash was erased: another node
+            votes(3, 4, 1, incarnation=2),  # same id, erased flash: a different node
         ],
     ),
     "a candidate also votes for another node": (
@@ -183,7 +183,7 @@ CASES = {
         [applied(1, 3, 8, 5), applied(2, 3, 8, 6)],
         [applied(1, 3, 8, 5), applied(2, 3, 9, 6), applied(2, 3, 9, 6)],
     ),
-    "a term goes down": (
+    "a term decreases": (
         trace_checker.MONOTONY,
         [applied(1, 3, 0, 0), applied(1, 2, 0, 0, boot=2)],
         [
@@ -194,25 +194,25 @@ CASES = {
     ),
     "an old read": (
         trace_checker.READS,
-        [TOLD, ASKS, status(2, 3, 4, request=7)],
-        [ASKS, TOLD, ASKS, status(2, 3, 4, request=7), status(3, 3, 4, request=8)],
+        [CONFIRM, READ, status(2, 3, 4, request=7)],
+        [READ, CONFIRM, READ, status(2, 3, 4, request=7), status(3, 3, 4, request=8)],
     ),
     "a confirmed entry is replaced": (
         trace_checker.DURABILITY,
-        [appends(2, 4, 4, 3, [4], 5), TOLD],
-        [appends(2, 4, 4, 3, [3, 4], 6), TOLD],
+        [appends(2, 4, 4, 3, [4], 5), CONFIRM],
+        [appends(2, 4, 4, 3, [3, 4], 6), CONFIRM],
     ),
 }
 
 
 def taken(received):
-    """(the checker that took the frames of `case`, the alarms of each frame)."""
+    """Check the frames with a new checker. Return it, and the alarms of each frame."""
     checker = TraceChecker()
     return checker, [list(checker.take(one)) for one in received]
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_a_broken_invariant_is_an_alarm_at_once(case):
+def test_violation_raises_an_alarm_immediately(case):
     name, breaking, _ = CASES[case]
     checker, alarms = taken(FrameSequence(breaking).received)
     assert not any(alarms[:-1]) and [alarm.property for alarm in alarms[-1]] == [name]
@@ -223,7 +223,7 @@ def test_a_broken_invariant_is_an_alarm_at_once(case):
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_frames_that_nearly_break_an_invariant_are_no_alarm(case):
+def test_near_violation_raises_no_alarm(case):
     _, alarms = taken(FrameSequence(CASES[case][2]).received)
     assert not any(alarms)
 
@@ -232,8 +232,8 @@ def test_there_is_a_case_for_each_invariant():
     assert {name for name, _, _ in CASES.values()} == set(PROPERTIES)
 
 
-def test_the_simulator_has_the_same_names():
-    """It does not need the commit rule, as it sees which nodes have an entry on flash."""
+def test_simulator_uses_the_same_invariant_names():
+    """The simulator does not need the commit rule: it sees on which nodes an entry is durable."""
     for name in set(PROPERTIES) - {trace_checker.COMMIT_RULE}:
         assert "\n    %s  " % name in checks.__doc__, name
 
@@ -244,7 +244,7 @@ def test_an_alarm_is_raised_once():
     assert sum(map(len, alarms)) == 1
 
 
-def test_recorded_frames_that_are_sent_again_change_nothing():
+def test_replayed_frames_raise_no_alarm():
     case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
     _, alarms = taken(case.received * 2)
     assert not any(alarms)
@@ -252,8 +252,10 @@ def test_recorded_frames_that_are_sent_again_change_nothing():
 
 @pytest.mark.parametrize("seed, until_ms", [(125, 3000), (126, 5000), (7, 4000)])
 def test_faults_alone_cause_no_alarm(seed, until_ms):
-    """All frames of a run of the simulator, with losses, recorded frames, restarts and changes of
-    members. In run 126, a client once got a wrong term for the entry that opened its session."""
+    """Check all frames of a simulator run with losses, replays, restarts and membership changes.
+
+    In run 126, a client once received a wrong term for the entry that opened its session.
+    """
     world, _ = campaign.prepare(seed)
     config = next(iter(world.nodes.values())).config
     codec = Codec(cluster_hash(config.cluster), SecretRing(config.secret), 0, 0)
@@ -269,7 +271,7 @@ def test_faults_alone_cause_no_alarm(seed, until_ms):
 
 @pytest.mark.parametrize("case", ("two leaders", "an old read"))
 def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
-    """Exit code 1 and both sides of the contradiction, or exit code 0."""
+    """The exit code is 1, with both sides of the contradiction, or else 0."""
     name, breaking, near = CASES[case]
     for frames, code in ((breaking, 1), (near, 0)):
         path = tmp_path / ("%d.raftlog" % code)
@@ -282,7 +284,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
 
 
 def test_entries_that_contradict_each_other_are_shown_as_text():
-    """The text has the names of keys. The bytes show the rest."""
+    """The text names the keys, and the raw bytes show any other difference."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
     case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
     checker = TraceChecker()

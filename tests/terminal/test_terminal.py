@@ -1,4 +1,4 @@
-"""The cluster in a terminal of 80 by 24 letters, and in pipes."""
+"""The terminal UI at 80x24 characters, and plain output to pipes."""
 
 import asyncio
 import fcntl
@@ -26,7 +26,7 @@ RAFTNOW = [sys.executable, "-m", "raftnow"]
 
 
 def lines(app):
-    """The lines in the terminal."""
+    """Return the lines on the screen."""
     screen = app.screen._compositor.render_strips(app.screen.size)
     return ["".join(segment.text for segment in strip).rstrip() for strip in screen]
 
@@ -50,7 +50,7 @@ def seen(nodes, script, **settings):
 async def until(pilot, condition):
     end_s = time.monotonic() + WAIT_S
     while not condition():
-        assert time.monotonic() < end_s, "waited in vain"
+        assert time.monotonic() < end_s, "timed out"
         await pilot.pause(0.05)
 
 
@@ -61,11 +61,11 @@ def test_no_widget_hides_a_method_of_textual():
     seen(3, script)
 
 
-def test_80_by_24_letters_are_enough():
+def test_everything_fits_in_80_by_24_characters():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)
         await until(pilot, lambda: "5 nodes heard" in lines(app)[0])
-        # A node's first frame need not say what its role is.
+        # A node's first frame does not always reveal its role.
         await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
         shown = lines(app)
         assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 nodes heard" in shown[0]
@@ -80,13 +80,13 @@ def test_80_by_24_letters_are_enough():
         assert any("node 1 leads term 1" in row for row in shown[1:]) and "quit" in shown[-1]
         app.post_message(AppBlur())
         await pilot.pause()
-        assert app.app_focus  # else the keys are missing in a browser
+        assert app.app_focus  # otherwise the key bindings vanish in a browser
 
     seen(5, script)
 
 
 def put(cluster, **values):
-    """Change the store to only these values, as a line is short."""
+    """Replace the store's contents with `values`, so that all columns fit on a line."""
     with cluster.link() as link:
         for key in range(5):
             assert link.ask("delete", 1, key, (), 10).state == "committed"
@@ -95,7 +95,7 @@ def put(cluster, **values):
 
 
 @pytest.mark.slow
-def test_a_key_has_a_column():
+def test_each_key_has_a_column():
     async def script(pilot, app, cluster):
         values = {"lamp": "on", "a very long name": "x" * 40}
         await asyncio.to_thread(put, cluster, **values)
@@ -105,7 +105,7 @@ def test_a_key_has_a_column():
     seen(5, script)
 
 
-def test_control_codes_of_nodes_do_not_reach_the_terminal():
+def test_control_characters_from_nodes_are_escaped():
     async def script(pilot, app, cluster):
         app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
         await asyncio.to_thread(put, cluster, **{"\x1b[31m": "\x9b2J"})
@@ -118,7 +118,7 @@ def test_control_codes_of_nodes_do_not_reach_the_terminal():
 
 
 @pytest.mark.slow
-def test_a_silent_node_a_filter_and_a_pause():
+def test_silent_node_is_shown_and_filter_and_pause_work():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: any("● 4" in row for row in lines(app)))
         cluster.kill(4)
@@ -152,7 +152,7 @@ def cluster_file():
 
 @pytest.mark.parametrize("key", [b"q", b"\x03"], ids=["q", "ctrl+c"])
 @pytest.mark.slow
-def test_in_a_terminal_it_is_a_table_until_a_key_ends_it(cluster_file, key):
+def test_watch_shows_the_terminal_ui_until_a_quit_key(cluster_file, key):
     path, _ = cluster_file
     ours, its = pty.openpty()
     fcntl.ioctl(its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
@@ -177,7 +177,7 @@ def test_in_a_terminal_it_is_a_table_until_a_key_ends_it(cluster_file, key):
 
 
 @pytest.mark.slow
-def test_a_closed_pipe_is_no_error(cluster_file):
+def test_closed_pipe_is_not_an_error(cluster_file):
     path, cluster = cluster_file
     watching = subprocess.Popen(
         [*RAFTNOW, "watch", "--plain", "--cluster", path],
@@ -187,11 +187,11 @@ def test_a_closed_pipe_is_no_error(cluster_file):
     )
     assert watching.stdout.readline().endswith(b"\n")
     watching.stdout.close()
-    cluster.kill(3)  # this causes the next line, which nobody reads
+    cluster.kill(3)  # triggers another line, which has no reader
     assert (watching.wait(WAIT_S), watching.stderr.read()) == (0, b"")
 
 
-def test_only_the_window_needs_qt():
+def test_only_the_viewer_needs_qt():
     modules = [path.stem for path in (ROOT / "host_ui" / "model").glob("[a-z]*.py")]
     code = "import sys, raftnow.host_ui.watch, %s; sys.exit('PyQt6' in str(sys.modules))"
     code %= ", ".join("raftnow.host_ui.model." + name for name in modules)
