@@ -12,7 +12,7 @@ Record = TypeVar("Record", bound="DataclassInstance")
 
 
 def copied(record: Record) -> Record:
-    """Return an independent copy of a dataclass, including its containers and mutable dataclasses."""
+    """Copy a dataclass, including the containers and mutable dataclasses in it."""
     other = copy(record)
     for name in (one.name for one in fields(record)):
         value = getattr(record, name)

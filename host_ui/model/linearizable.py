@@ -128,7 +128,7 @@ class OperationHistory:
 
 @dataclass(slots=True)
 class NonLinearizable:
-    """A counterexample: the history of `key` has no linearization once the last operation returns."""
+    """A counterexample: `key` has no linearization once the last of `operations` returns."""
 
     key: Key
     operations: list[Operation]
@@ -144,7 +144,7 @@ class NonLinearizable:
 
 @dataclass(slots=True)
 class Verdict:
-    """The result of a check: at most one violation per key, and the keys that hit the state limit."""
+    """The result of a check: at most one violation per key, and the undecided keys."""
 
     violations: list[NonLinearizable] = field(default_factory=list)
     undecided: list[Key] = field(default_factory=list)
@@ -241,7 +241,7 @@ class _Step:
         return o.kind, o.arguments, o.code, o.value
 
     def after(self, value: object) -> object:
-        """Apply this operation to `value`; return _IMPOSSIBLE if the response would have differed."""
+        """Apply this operation to `value`; return _IMPOSSIBLE if the response would differ."""
         asked = self.operation
         if asked.kind == "read":
             return value if value == asked.value else _IMPOSSIBLE

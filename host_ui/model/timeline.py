@@ -125,7 +125,7 @@ class History:
 
 
 class Live(History):
-    """The growing history of the cluster named `cluster`. Items older than `keep_ms` are evicted."""
+    """The growing history of the cluster named `cluster`, limited to the last `keep_ms`."""
 
     def __init__(self, cluster: str, now_ms: int, keep_ms: int = KEEP_MS):
         wall_ms = max(0, time.time_ns() // 1_000_000 - now_ms)
@@ -154,7 +154,7 @@ class Live(History):
         return self._writers[-1]
 
     def follow(self, link: Link, now_ms: int) -> None:
-        """Poll `link` and add its frames. Add a note when contact with the nodes is lost or back."""
+        """Poll `link` and add its frames, and a note if contact is lost or regained."""
         self.take(link.poll())
         self.tick(now_ms)
         diagnosis = link.diagnosis()

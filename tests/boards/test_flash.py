@@ -164,7 +164,9 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
         done = CliRunner().invoke(cli.app, [*words, "--port", connected_ports[0].name])
-        assert done.exit_code == 1 and "nodes 2, 3, the collector still remember it" in done.output
+        assert (
+            done.exit_code == 1 and "nodes 2, 3, the collector still hold its data" in done.output
+        )
         monkeypatch.setattr(ports, "find", lambda: connected_ports[1:])
         assert CliRunner().invoke(cli.app, words).exit_code == 0
         assert not file.exists()

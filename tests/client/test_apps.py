@@ -24,8 +24,7 @@ ERASE_MS = 60
 
 
 class DeployTestbed(Testbed):
-    """A testbed of `n` nodes and a client. Each receiver loses the fraction `loss` of the frames.
-    """
+    """`n` nodes and a client. Each receiver loses the fraction `loss` of the frames."""
 
     def __init__(self, n=5, loss=0.0):
         super().__init__(n, bootstrap_ms=1000)
@@ -112,7 +111,7 @@ def bundle_of(letter, size=SIZE):
 
 
 @pytest.fixture
-def workshop(monkeypatch):
+def make_testbed(monkeypatch):
     take = app_files.Download.take
     made = []
 
@@ -131,343 +130,345 @@ def workshop(monkeypatch):
     return make
 
 
-def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(workshop):
+def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
     """One frame in ten is lost in each direction."""
-    shop = workshop(loss=0.1)
+    testbed = make_testbed(loss=0.1)
     bundle = bundle_of(b"a")
-    push = shop.push(bundle)
-    began_ms = shop.now_ms
+    push = testbed.push(bundle)
+    began_ms = testbed.now_ms
     took_ms = []
 
     def step():
-        if len(took_ms) < (shop.now_ms - began_ms) // 200:
-            asked_ms = shop.now_ms
+        if len(took_ms) < (testbed.now_ms - began_ms) // 200:
+            asked_ms = testbed.now_ms
             took_ms.append(None)
             position = len(took_ms) - 1
 
             def answer(code, index, term):
                 assert code == COMMITTED
-                took_ms[position] = shop.now_ms - asked_ms
+                took_ms[position] = testbed.now_ms - asked_ms
 
-            shop[2].driver.replica.propose(set_command(0, position), answer)
-        return push.step(shop.now_ms)
+            testbed[2].driver.replica.propose(set_command(0, position), answer)
+        return push.step(testbed.now_ms)
 
-    shop.frames.clear()
-    assert shop.run(10_000, step)
-    statuses = [status for status in shop.of(STATUS, 2) if status.part == APP_STATUS]
+    testbed.frames.clear()
+    assert testbed.run(10_000, step)
+    statuses = [status for status in testbed.of(STATUS, 2) if status.part == APP_STATUS]
     shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
-    activation = shop.activate(bundle)
-    assert shop.run(2000, lambda: next(activation))
-    assert shop.run(500, lambda: shop.apps() == {number_of(bundle)})
-    assert shop.now_ms - began_ms < 10_000
+    activation = testbed.activate(bundle)
+    assert testbed.run(2000, lambda: next(activation))
+    assert testbed.run(500, lambda: testbed.apps() == {number_of(bundle)})
+    assert testbed.now_ms - began_ms < 10_000
 
 
-def test_push_without_a_majority_names_the_silent_nodes(workshop):
-    shop = workshop(n=3)
-    shop[1].off()
-    shop[2].off()
-    push = shop.push(bundle_of(b"a"))
-    assert shop.run(20_000, lambda: push.step(shop.now_ms))
+def test_push_without_a_majority_names_the_silent_nodes(make_testbed):
+    testbed = make_testbed(n=3)
+    testbed[1].off()
+    testbed[2].off()
+    push = testbed.push(bundle_of(b"a"))
+    assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
     what = "only 1 of 3 nodes have the app, and nodes 1, 2 do not answer: are they on?"
     assert push.problem == what
 
 
-def test_write_latency_during_a_push_is_bounded_by_one_erase(workshop):
+def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
     """All nodes erase at the same time, because the same chunk starts a sector on each."""
-    shop = workshop()
-    push = shop.push(bundle_of(b"a"))
+    testbed = make_testbed()
+    push = testbed.push(bundle_of(b"a"))
     writes = []
 
     def step():
         if not writes or writes[-1].finished:
-            writes.append(shop.client.set(shop.leader().number, 0, 1, shop.now_ms))
-        return push.step(shop.now_ms)
+            writes.append(testbed.client.set(testbed.leader().number, 0, 1, testbed.now_ms))
+        return push.step(testbed.now_ms)
 
-    assert shop.run(10_000, step)
+    assert testbed.run(10_000, step)
     took_ms = [write.elapsed_ms for write in writes[1:-1]]  # the first one opens a session
     assert len(took_ms) > 50 and ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
 
 
-def test_nodes_converge_on_one_app_after_any_power_loss(workshop):
+def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     """Cut a follower, the leader, all nodes, the client or the collector, at twenty points."""
-    shop = workshop(n=3, loss=0.05)
+    testbed = make_testbed(n=3, loss=0.05)
     runs = 0
     ended = []
     for moment in range(20):
         bundle = bundle_of(bytes([65 + moment]), 2000)
-        pushing = shop.pushes(bundle)
-        shop.run(30 * moment, lambda pushing=pushing: next(pushing))
-        leader = shop.leader().number
+        pushing = testbed.pushes(bundle)
+        testbed.run(30 * moment, lambda pushing=pushing: next(pushing))
+        leader = testbed.leader().number
         follower = leader % 3 + 1
         cut = ([follower], [leader], [1, 2, 3], [], [])[moment % 5]
         has_client = moment % 5 != 3
-        shop.has_collector = moment % 5 != 4
+        testbed.has_collector = moment % 5 != 4
         for number in cut:
-            shop[number].off()
-        shop.run(
+            testbed[number].off()
+        testbed.run(
             100 * moment % 700,
             lambda pushing=pushing, has_client=has_client: has_client and next(pushing),
         )
-        shop.boot(*cut)
-        shop.has_collector = True
-        assert not has_client or shop.run(30_000, lambda pushing=pushing: next(pushing)), moment
-        assert shop.run(20_000, shop.is_one), moment
-        after = shop.apps().pop()
+        testbed.boot(*cut)
+        testbed.has_collector = True
+        assert not has_client or testbed.run(30_000, lambda pushing=pushing: next(pushing)), moment
+        assert testbed.run(20_000, testbed.is_one), moment
+        after = testbed.apps().pop()
         assert after in (runs, number_of(bundle)), moment
         ended.append(after == number_of(bundle))
         runs = after
     assert ended.count(True) >= 15 and not all(ended)
 
 
-def test_node_that_was_off_fetches_the_app_from_its_peers(workshop):
-    shop = workshop(loss=0.1)
-    shop[1].off()
-    shop[2].off()
+def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
+    testbed = make_testbed(loss=0.1)
+    testbed[1].off()
+    testbed[2].off()
     bundle = bundle_of(b"a")
-    push = shop.push(bundle)
-    assert shop.run(20_000, lambda: push.step(shop.now_ms))
+    push = testbed.push(bundle)
+    assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
     assert sorted(push.holds) == [3, 4, 5] and sorted(push.silent) == [1, 2]
-    activation = shop.activate(bundle)
-    assert shop.run(2000, lambda: next(activation))
-    shop.frames.clear()
-    shop.boot(1, 2)
-    assert shop.run(20_000, lambda: shop.apps() == {number_of(bundle)})
-    sent = len(shop.recorded(APP_CHUNK))
+    activation = testbed.activate(bundle)
+    assert testbed.run(2000, lambda: next(activation))
+    testbed.frames.clear()
+    testbed.boot(1, 2)
+    assert testbed.run(20_000, lambda: testbed.apps() == {number_of(bundle)})
+    sent = len(testbed.recorded(APP_CHUNK))
     assert sent < 1.6 * app_files.count_chunks(SIZE), "a chunk that one node requests reaches both"
 
 
-def test_push_resumes_after_all_nodes_were_unreachable(workshop):
-    shop = workshop()
-    push = shop.push(bundle_of(b"a"))
-    assert not shop.run(2000, lambda: push.step(shop.now_ms))
-    shop.has_collector = False
-    assert not shop.run(9000, lambda: push.step(shop.now_ms))
-    shop.has_collector = True
-    assert shop.run(30_000, lambda: push.step(shop.now_ms))
+def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
+    testbed = make_testbed()
+    push = testbed.push(bundle_of(b"a"))
+    assert not testbed.run(2000, lambda: push.step(testbed.now_ms))
+    testbed.has_collector = False
+    assert not testbed.run(9000, lambda: push.step(testbed.now_ms))
+    testbed.has_collector = True
+    assert testbed.run(30_000, lambda: push.step(testbed.now_ms))
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
 
 
-def test_replayed_and_forged_chunks_install_no_app(workshop):
-    shop = workshop(n=3)
+def test_replayed_and_forged_chunks_install_no_app(make_testbed):
+    testbed = make_testbed(n=3)
     old, new = bundle_of(b"a", 500), bundle_of(b"b", 500)
     sent = []
     for bundle in (old, new):
-        push = shop.pushes(bundle)
-        assert shop.run(9000, lambda push=push: next(push))
-        assert shop.run(500, shop.is_one)
-        sent.append([frame for frame in shop.from_client if frame[1] == APP_CHUNK])
-        shop.from_client.clear()
+        push = testbed.pushes(bundle)
+        assert testbed.run(9000, lambda push=push: next(push))
+        assert testbed.run(500, testbed.is_one)
+        sent.append([frame for frame in testbed.from_client if frame[1] == APP_CHUNK])
+        testbed.from_client.clear()
     stranger = Client(
         "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
     )
-    stranger.send_app_chunk(number_of(old), old, 0, shop.now_ms)
+    stranger.send_app_chunk(number_of(old), old, 0, testbed.now_ms)
     forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
-    for number in shop.nodes:
-        app_files.remove(shop[number].files, number_of(old))
-        shop.boot(number)  # after a restart, it knows no peers
+    for number in testbed.nodes:
+        app_files.remove(testbed[number].files, number_of(old))
+        testbed.boot(number)  # after a restart, it knows no peers
         for frame in (*sent[0], forged):
-            shop[number].radio.inbox.append(frame)
-    shop.run(1000)
-    assert [app_files.numbers(node.files) for node in shop.on()] == 3 * [[number_of(new)]]
-    assert shop.apps() == {number_of(new)}
+            testbed[number].radio.inbox.append(frame)
+    testbed.run(1000)
+    assert [app_files.numbers(node.files) for node in testbed.on()] == 3 * [[number_of(new)]]
+    assert testbed.apps() == {number_of(new)}
 
 
-def test_patch_is_deployed_like_an_app_and_replayed_admin_requests_are_ignored(workshop):
-    shop = workshop(n=3)
-    shop[3].off()
+def test_patch_is_deployed_like_an_app_and_replayed_admin_requests_are_ignored(make_testbed):
+    testbed = make_testbed(n=3)
+    testbed[3].off()
     for letter in b"ab":
         bundle = bundle_of(bytes([letter]), 500)
-        push = shop.push(bundle)
-        assert shop.run(20_000, lambda push=push: push.step(shop.now_ms))
-        activation = shop.activate(bundle, ADMIN_PATCH)
-        assert shop.run(2000, lambda activation=activation: next(activation))
-    shop.boot(3)
+        push = testbed.push(bundle)
+        assert testbed.run(20_000, lambda push=push: push.step(testbed.now_ms))
+        activation = testbed.activate(bundle, ADMIN_PATCH)
+        assert testbed.run(2000, lambda activation=activation: next(activation))
+    testbed.boot(3)
 
     def patches():
-        return {node.identity.numbers.get(nvs.PATCH) for node in shop.on()}
+        return {node.identity.numbers.get(nvs.PATCH) for node in testbed.on()}
 
-    assert shop.run(20_000, lambda: patches() == {number_of(bundle)}), "one node was off at first"
-    assert shop.apps() == {0}
-    recorded = [frame for frame in shop.from_client if frame[1] == ADMIN_REQUEST]
+    assert testbed.run(20_000, lambda: patches() == {number_of(bundle)}), (
+        "one node was off at first"
+    )
+    assert testbed.apps() == {0}
+    recorded = [frame for frame in testbed.from_client if frame[1] == ADMIN_REQUEST]
     assert len(recorded) >= 2
-    for node in shop.on():
+    for node in testbed.on():
         node.radio.inbox.extend(recorded)
-    shop.run(2000)
+    testbed.run(2000)
     assert patches() == {number_of(bundle)}
 
 
-def test_replayed_chunk_does_not_suppress_chunk_requests(workshop):
+def test_replayed_chunk_does_not_suppress_chunk_requests(make_testbed):
     """An old chunk is replayed every second."""
-    shop = workshop(n=3)
-    shop[1].off()
+    testbed = make_testbed(n=3)
+    testbed[1].off()
     bundle = bundle_of(b"a")
-    push = shop.pushes(bundle)
-    assert shop.run(20_000, lambda: next(push))
-    recorded = [frame for frame in shop.from_client if frame[1] == APP_CHUNK][0]
-    shop.run(3000)
-    shop.boot(1)
+    push = testbed.pushes(bundle)
+    assert testbed.run(20_000, lambda: next(push))
+    recorded = [frame for frame in testbed.from_client if frame[1] == APP_CHUNK][0]
+    testbed.run(3000)
+    testbed.boot(1)
 
     def is_one():
-        if shop.now_ms % 1000 < shop.step_ms:
-            shop[1].radio.inbox.append(recorded)
-        return shop.is_one()
+        if testbed.now_ms % 1000 < testbed.step_ms:
+            testbed[1].radio.inbox.append(recorded)
+        return testbed.is_one()
 
-    assert shop.run(15_000, is_one)
+    assert testbed.run(15_000, is_one)
 
 
-def test_app_that_fails_on_a_majority_is_rolled_back_once(workshop):
-    shop = workshop(n=3)
+def test_app_that_fails_on_a_majority_is_rolled_back_once(make_testbed):
+    testbed = make_testbed(n=3)
     good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
     for bundle in (good, bad):
-        push = shop.pushes(bundle)
-        assert shop.run(9000, lambda push=push: next(push))
-        assert shop.run(500, shop.is_one)
-    shop[1].driver.apps.give_up()
-    shop.run(5000)
-    assert shop.apps() == {number_of(bad)}, "it fails on only one of three nodes"
-    shop[2].driver.apps.give_up()
-    assert shop.run(3000, lambda: shop.apps() == {number_of(good)})
-    for number in shop.nodes:
-        shop[number].driver.apps.give_up()
-    shop.run(5000)
-    assert shop.apps() == {number_of(good)}, "there is nothing to go back to"
+        push = testbed.pushes(bundle)
+        assert testbed.run(9000, lambda push=push: next(push))
+        assert testbed.run(500, testbed.is_one)
+    testbed[1].driver.apps.give_up()
+    testbed.run(5000)
+    assert testbed.apps() == {number_of(bad)}, "it fails on only one of three nodes"
+    testbed[2].driver.apps.give_up()
+    assert testbed.run(3000, lambda: testbed.apps() == {number_of(good)})
+    for number in testbed.nodes:
+        testbed[number].driver.apps.give_up()
+    testbed.run(5000)
+    assert testbed.apps() == {number_of(good)}, "there is nothing to go back to"
 
 
-def test_rollback_reason_is_reported_until_the_next_push(workshop):
-    shop = workshop(n=3)
+def test_rollback_reason_is_reported_until_the_next_push(make_testbed):
+    testbed = make_testbed(n=3)
     good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
 
     def complaint():
-        reading = shop.client.read(1, shop.now_ms, STALE, APP_STATUS)
-        assert shop.run(1000, lambda: reading.finished)
+        reading = testbed.client.read(1, testbed.now_ms, STALE, APP_STATUS)
+        assert testbed.run(1000, lambda: reading.finished)
         return reading.values.complaint
 
     for bundle in (good, bad):
-        push = shop.pushes(bundle)
-        assert shop.run(9000, lambda push=push: next(push))
-        assert shop.run(500, shop.is_one)
+        push = testbed.pushes(bundle)
+        assert testbed.run(9000, lambda push=push: next(push))
+        assert testbed.run(500, testbed.is_one)
     for number in (1, 2):
-        shop[number].driver.apps.failed("t.py line 8: NameError: x")
-        shop[number].driver.apps.give_up()
-    assert shop.run(3000, lambda: shop.apps() == {number_of(good)})
-    shop[1].driver.apps.started("door")
+        testbed[number].driver.apps.failed("t.py line 8: NameError: x")
+        testbed[number].driver.apps.give_up()
+    assert testbed.run(3000, lambda: testbed.apps() == {number_of(good)})
+    testbed[1].driver.apps.started("door")
     why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
-    shop.run(70_000)
+    testbed.run(70_000)
     assert complaint() == why
-    push = shop.push(good)
-    assert shop.run(9000, lambda: push.step(shop.now_ms))
+    push = testbed.push(good)
+    assert testbed.run(9000, lambda: push.step(testbed.now_ms))
     assert complaint() == "", "the user has pushed the old app again"
 
 
-def test_stable_app_is_not_rolled_back(workshop):
+def test_stable_app_is_not_rolled_back(make_testbed):
     """It may later fail on all nodes at once, for example when there is no leader."""
-    shop = workshop(n=3)
+    testbed = make_testbed(n=3)
     bundle = bundle_of(b"a", 500)
-    push = shop.pushes(bundle)
-    assert shop.run(9000, lambda: next(push) and shop.is_one())
-    for number in shop.nodes:
-        shop[number].driver.apps.mark_stable()
-        shop[number].driver.apps.give_up()
-    shop.run(5000)
-    assert shop.apps() == {number_of(bundle)}
+    push = testbed.pushes(bundle)
+    assert testbed.run(9000, lambda: next(push) and testbed.is_one())
+    for number in testbed.nodes:
+        testbed[number].driver.apps.mark_stable()
+        testbed[number].driver.apps.give_up()
+    testbed.run(5000)
+    assert testbed.apps() == {number_of(bundle)}
 
 
-def test_two_apps_and_a_patch_sent_at_once_all_arrive(workshop):
+def test_two_apps_and_a_patch_sent_at_once_all_arrive(make_testbed):
     """They are sent in sequence. A complete app is kept until its client has activated it."""
-    shop = workshop(n=3, loss=0.05)
+    testbed = make_testbed(n=3, loss=0.05)
     bundles = [bundle_of(b"a"), bundle_of(b"b")]
-    waiting = [shop.pushes(bundle) for bundle in bundles] + [
-        shop.pushes(bundle_of(b"c"), ADMIN_PATCH)
+    waiting = [testbed.pushes(bundle) for bundle in bundles] + [
+        testbed.pushes(bundle_of(b"c"), ADMIN_PATCH)
     ]
 
     def are_done():
         waiting[:] = [one for one in waiting if not next(one)]
         return not waiting
 
-    assert shop.run(60_000, are_done)
-    assert shop.run(10_000, shop.is_one)
-    assert shop.apps() < {number_of(bundle) for bundle in bundles}
+    assert testbed.run(60_000, are_done)
+    assert testbed.run(10_000, testbed.is_one)
+    assert testbed.apps() < {number_of(bundle) for bundle in bundles}
     patches = {number_of(bundle_of(b"c"))}
-    assert shop.run(
-        10_000, lambda: {b.identity.numbers.get(nvs.PATCH) for b in shop.on()} == patches
+    assert testbed.run(
+        10_000, lambda: {b.identity.numbers.get(nvs.PATCH) for b in testbed.on()} == patches
     )
 
 
-def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(workshop):
-    shop = workshop(n=3)
-    shop[1].off()
+def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(make_testbed):
+    testbed = make_testbed(n=3)
+    testbed[1].off()
     bundle = bundle_of(b"a", 2000)
-    push = shop.pushes(bundle)
-    assert shop.run(20_000, lambda: next(push))
-    damaged = shop[2].files.open("program.%d" % number_of(bundle), "wb")
+    push = testbed.pushes(bundle)
+    assert testbed.run(20_000, lambda: next(push))
+    damaged = testbed[2].files.open("program.%d" % number_of(bundle), "wb")
     damaged.write(bytes(2100) + bytes(range(10)) + (2000).to_bytes(2, "little"))
     damaged.close()
-    shop.boot(1)
-    assert shop.run(20_000, shop.is_one)
+    testbed.boot(1)
+    assert testbed.run(20_000, testbed.is_one)
 
 
-def test_a_node_that_finds_no_leader_with_a_new_patch_removes_it(workshop):
+def test_a_node_that_finds_no_leader_with_a_new_patch_removes_it(make_testbed):
     """Without a leader, the patch could not be rolled back by radio."""
-    shop = workshop(n=3)
+    testbed = make_testbed(n=3)
     for number in (1, 2):
-        shop[number].identity.numbers.set(nvs.PATCH, 7)
-        shop.boot(number)
-    shop.drop = lambda message, to: message.src == 1
-    assert shop.run(40_000, lambda: shop.done)
-    assert [shop[number].identity.numbers.get(nvs.PATCH) for number in (1, 2)] == [-7, 0]
-    assert [shop[number].identity.numbers.get(nvs.GOOD_PATCH) for number in (1, 2)] == [0, 7]
+        testbed[number].identity.numbers.set(nvs.PATCH, 7)
+        testbed.boot(number)
+    testbed.drop = lambda message, to: message.src == 1
+    assert testbed.run(40_000, lambda: testbed.done)
+    assert [testbed[number].identity.numbers.get(nvs.PATCH) for number in (1, 2)] == [-7, 0]
+    assert [testbed[number].identity.numbers.get(nvs.GOOD_PATCH) for number in (1, 2)] == [0, 7]
 
 
-def test_node_with_full_flash_writes_nothing_and_backs_off(workshop):
-    shop = workshop(n=3)
-    shop[1].off()
+def test_node_with_full_flash_writes_nothing_and_backs_off(make_testbed):
+    testbed = make_testbed(n=3)
+    testbed[1].off()
     bundle = bundle_of(b"a", 2000)
-    push = shop.pushes(bundle)
-    assert shop.run(20_000, lambda: next(push))
-    shop[1].files = MemoryFiles(free_kb=0)
-    shop.boot(1)
-    shop.frames.clear()
-    shop.run(20_000)
-    assert shop[1].files.names() == [] and len(shop.recorded(APP_CHUNK)) < 10
+    push = testbed.pushes(bundle)
+    assert testbed.run(20_000, lambda: next(push))
+    testbed[1].files = MemoryFiles(free_kb=0)
+    testbed.boot(1)
+    testbed.frames.clear()
+    testbed.run(20_000)
+    assert testbed[1].files.names() == [] and len(testbed.recorded(APP_CHUNK)) < 10
 
 
-def test_push_names_the_node_whose_flash_is_full(workshop):
-    shop = workshop(n=3)
+def test_push_names_the_node_whose_flash_is_full(make_testbed):
+    testbed = make_testbed(n=3)
     for free_kb in (9, 100):
-        shop[2].files = MemoryFiles(free_kb)
-        shop.boot(2)
-        push = shop.push(bundle_of(b"a"))
-        assert shop.run(20_000, lambda push=push: push.step(shop.now_ms) or push.problem)
+        testbed[2].files = MemoryFiles(free_kb)
+        testbed.boot(2)
+        push = testbed.push(bundle_of(b"a"))
+        assert testbed.run(20_000, lambda push=push: push.step(testbed.now_ms) or push.problem)
         assert push.problem.startswith("node 2 has only 9 KB free") == (free_kb == 9)
     assert sorted(push.holds) == [1, 2, 3]
 
 
-def test_restart_waits_for_the_requested_patch(workshop):
+def test_restart_waits_for_the_requested_patch(make_testbed):
     """The admin request may arrive before the patch."""
-    shop = workshop(n=3)
+    testbed = make_testbed(n=3)
     bundle = bundle_of(b"a", 500)
-    shop[1].driver.apps.restart(number_of(bundle))
-    shop.run(1000)
-    assert not shop.done
-    push = shop.pushes(bundle, ADMIN_PATCH)
-    assert shop.run(9000, lambda: next(push))
-    assert shop.run(1000, lambda: shop.done)
-    assert shop.done[0] == (1, "to take patch %d" % number_of(bundle))
-    assert shop[1].identity.numbers.get(nvs.PATCH) == number_of(bundle)
+    testbed[1].driver.apps.restart(number_of(bundle))
+    testbed.run(1000)
+    assert not testbed.done
+    push = testbed.pushes(bundle, ADMIN_PATCH)
+    assert testbed.run(9000, lambda: next(push))
+    assert testbed.run(1000, lambda: testbed.done)
+    assert testbed.done[0] == (1, "to take patch %d" % number_of(bundle))
+    assert testbed[1].identity.numbers.get(nvs.PATCH) == number_of(bundle)
 
 
-def test_corrupt_app_file_does_not_crash_a_node(workshop):
+def test_corrupt_app_file_does_not_crash_a_node(make_testbed):
     """The file's trailer locates the chunks, and may hold any bytes."""
-    shop = workshop(n=3)
-    push = shop.pushes(bundle_of(b"a", 2000))
-    assert shop.run(20_000, lambda: next(push))
-    (number,) = app_files.numbers(shop[2].files)
+    testbed = make_testbed(n=3)
+    push = testbed.pushes(bundle_of(b"a", 2000))
+    assert testbed.run(20_000, lambda: next(push))
+    (number,) = app_files.numbers(testbed[2].files)
     for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
-        file = shop[2].files.open("program.%d" % number, "wb")
+        file = testbed[2].files.open("program.%d" % number, "wb")
         file.write(end)
         file.close()
         for offset in (0, 1 << 15):
             asked = make_message(POLL, 1, request=number, offset=offset)
-            shop[2].driver.apps.deployment().on_poll(asked)
+            testbed[2].driver.apps.deployment().on_poll(asked)

@@ -44,7 +44,7 @@ SECRET = bytes(range(32))
 
 
 def make_client(seed=1, secret=SECRET, skips_handshake=True):
-    """Create a client. With `skips_handshake`, it skips the handshake and treats all frames as fresh."""
+    """Create a client. With `skips_handshake`, it treats all frames as fresh."""
     client = Client(NAME, secret, random.Random(seed).randbytes)
     if skips_handshake:
         client._handshake.drop_reason = lambda message, now_ms: None
@@ -68,7 +68,9 @@ class FakeNode:
     def greets(self, client, now_ms, asks, **fields):
         """Return a HELLO that echoes the client's; with `asks`, it also requests a HELLO back."""
         self.codec.now_ms = now_ms + self.ahead_ms
-        received = make_message(HELLO, client.id, epoch=client.codec.epoch, seq=client.codec.clock(now_ms))
+        received = make_message(
+            HELLO, client.id, epoch=client.codec.epoch, seq=client.codec.clock(now_ms)
+        )
         return self.says(HELLO, client.id, data=echo(received, asks), **fields)
 
     def status(self, to, request, values, offset=0, size=None, **fields):
@@ -240,7 +242,9 @@ def test_write_for_any_node_fails_over_between_nodes():
     assert sent(client) == [] and command.text == "waiting for a leader"
     client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 10)
     assert command.node == 3 and sent(client)[0].kind == OPEN_SESSION
-    client.datagram(result(nodes[3], client, command, COMMITTED, 6, 1, request=command.request + 1), 20)
+    client.datagram(
+        result(nodes[3], client, command, COMMITTED, 6, 1, request=command.request + 1), 20
+    )
     (first,) = sent(client)
     client.datagram(nodes[4].says(ACK, 3, term=1), 200)
     client.tick(270)
@@ -504,7 +508,9 @@ def test_replayed_frames_do_not_look_like_a_live_cluster():
         client.datagram(recorded[now_ms // 50 % 2], now_ms)
         client.tick(now_ms)
     assert not client.nodes and client.leader is None
-    assert {received.reason for received in client.received() if not received.ours} == {"unverified"}
+    assert {received.reason for received in client.received() if not received.ours} == {
+        "unverified"
+    }
 
 
 def test_frames_that_are_two_seconds_late_are_ignored():

@@ -112,7 +112,7 @@ def test_closed_port_is_reported(monkeypatch):
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
     with Link("127.0.0.1", port, "test", b"x" * 32) as link:
-        with pytest.raises(LinkError, match="nobody listens"):
+        with pytest.raises(LinkError, match="nothing is listening"):
             link.wait_leader(WAIT_S)
 
 
@@ -131,7 +131,7 @@ def test_silent_collector_is_reported(cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     cluster.network.is_down = True
     with cluster.link() as link:
-        with pytest.raises(LinkError, match="nothing heard from the collector"):
+        with pytest.raises(LinkError, match="no answer from the collector"):
             link.wait_leader(2)
 
 
@@ -144,7 +144,9 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, monk
     with cluster.link() as link:
         assert link.set(None, 0, 1, 5).state == requests.DONE
         cluster.network.loses = go_down_after_a_forward
-        with pytest.raises(LinkError, match="^the change may still be committed: nothing heard"):
+        with pytest.raises(
+            LinkError, match="^the change may still be committed: no answer from the collector"
+        ):
             link.ask("add", None, 2, (34,), 5)
 
 
@@ -158,7 +160,7 @@ def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypat
             assert link.diagnosis() == ""
             link.wait_leader(5)
         cluster.network.is_down = True
-        assert link.run(lambda: "nothing heard" in link.diagnosis(), 3)
+        assert link.run(lambda: "no answer from the collector" in link.diagnosis(), 3)
 
 
 def test_no_diagnosis_during_startup(cluster):

@@ -54,7 +54,7 @@ def test_parsed_value_keeps_the_type_of_the_current_value(text, present, value):
 
 @pytest.mark.parametrize("text", ["21.5", "ON", "", "1e3", "²", "0x10"])
 def test_integer_key_rejects_a_non_integer_value(text):
-    with pytest.raises(ValueError, match=f"an integer, as there is one .*, not “{text}”"):
+    with pytest.raises(ValueError, match=f"an integer, like the current value .*, not “{text}”"):
         read_values("set", 21, text)
 
 

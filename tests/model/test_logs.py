@@ -82,7 +82,9 @@ def test_logs_of_figure_6_are_inferred_from_frames():
     source.says(3, ACK, 2, flags=SUCCESS, index=4)
     nodes = source.model.nodes
     assert [terms(nodes[n].log, 4) for n in (1, 2, 3)] == [[1] * 4, [1, 1, 1, 2], [1, 1, 1, 2]]
-    assert source.model.holders(4, 2) == [3]  # the leader reports its durable index in its next frame
+    assert source.model.holders(4, 2) == [
+        3
+    ]  # the leader reports its durable index in its next frame
     assert source.model.entry(4, 2) == (0, b"") and source.model.entry(4, 1) == (1, b"lost")
     source.append(2, 2, 4, 2, commit=4)
     assert source.model.is_committed(4, 2) and not source.model.is_committed(4, 1)

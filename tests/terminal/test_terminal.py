@@ -64,11 +64,11 @@ def test_no_widget_hides_a_method_of_textual():
 def test_everything_fits_in_80_by_24_characters():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)
-        await until(pilot, lambda: "5 nodes heard" in lines(app)[0])
+        await until(pilot, lambda: "5 nodes online" in lines(app)[0])
         # A node's first frame does not always reveal its role.
         await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
         shown = lines(app)
-        assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 nodes heard" in shown[0]
+        assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 nodes online" in shown[0]
         assert shown[1].split() == [
             *"node role term vote last flash commit apply".split(),
             "[0]",

@@ -155,7 +155,7 @@ def test_names_strings_and_a_full_store(open_window, qtbot):
         one.form.what.setCurrentText("set")
         for key, value, wrong, words in (
             ("k" * 33, 1, one.form.key, "a string of 1 to 32 bytes"),
-            ("guests", "two", one.form.value, "must be an integer, as there is one (2)"),
+            ("guests", "two", one.form.value, "must be an integer, like the current value (2)"),
         ):
             fill(one, 3, key, value)
             one.form.submit()
@@ -286,7 +286,7 @@ def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
     qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.error_banner.label.text())
     cluster.network.is_down = False
     qtbot.waitUntil(window.error_banner.isHidden)
-    assert any(e.text == "the collector is heard again" for e in window.model.events)
+    assert any(e.text == "the collector is online again" for e in window.model.events)
 
 
 def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
@@ -295,7 +295,7 @@ def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
     one = open_window(port, b"x" * 32)
-    qtbot.waitUntil(lambda: "obody listens" in one.error_banner.label.text())
+    qtbot.waitUntil(lambda: "othing is listening" in one.error_banner.label.text())
 
 
 def test_many_frames_at_once_are_not_lost(open_window, qtbot):

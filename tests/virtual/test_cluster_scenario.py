@@ -196,7 +196,7 @@ def test_command_line_reads_writes_and_transfers_leadership(demo, link, tmp_path
     assert '"values": {"0": 0, "1": 0, "2": 31,' in raftnow("get --node 4 --json")
     assert "integer" in raftnow("set 2 ON", 1)
     victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(WAIT_S))
-    assert raftnow("transfer %d" % victim) == "node %d leads\n" % victim
+    assert raftnow("transfer %d" % victim) == "node %d is the leader\n" % victim
     nodes = json.loads(raftnow("status --json"))["nodes"]
     assert [node["member"] for node in nodes] == ["voter"] * 5
     assert "leads term" in raftnow("watch --seconds 2")

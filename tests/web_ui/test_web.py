@@ -80,7 +80,7 @@ def test_a_page_is_told_that_the_cluster_is_away():
         browser.cluster.network.is_down = True
         await until(screen, lambda view_state: view_state["title"] == "No node is heard")
         view_state = await until(screen, lambda view_state: view_state["error"])
-        assert "nothing heard from the collector" in view_state["error"]
+        assert "no answer from the collector" in view_state["error"]
         browser.cluster.network.is_down = False
         await until(screen, lambda view_state: view_state["title"] == "Node 1 leads")
 
