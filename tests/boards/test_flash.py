@@ -157,7 +157,10 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
         with Link.to(demo.cluster) as link:
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
             with serial.SerialBoard(connected_ports[2].name) as board:
+                integers = "from raftnow.firmware.storage import nvs; n = nvs.NvsIntegers(); "
+                board.run(integers + "n.set(nvs.GOOD_APP, 5)")
                 provision.forget(board)
+                assert board.run(integers + "print(n.get(nvs.GOOD_APP))").strip() == "0"
             assert flash.Flasher(file, FakeReporter()).run(connected_ports[2:3])
             assert ClusterConfig.load(file).boards[2].has_forgotten
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[1] == 7

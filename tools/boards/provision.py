@@ -9,6 +9,7 @@ import json
 import re
 from typing import NamedTuple
 
+from raftnow.firmware.storage import nvs
 from raftnow.tools.boards import BoardError, partitions, source
 from raftnow.tools.boards.serial import SerialBoard
 
@@ -61,7 +62,7 @@ for p in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft"):
         if block != b"\\xff" * 4096:
             p.ioctl(6, n)
 nvs = esp32.NVS("raftnow")
-for name in ("joined", "program", "patch", "good patch"):
+for name in %r:
     try:
         nvs.erase_key(name)
     except OSError:
@@ -110,7 +111,8 @@ def config_of(board):
 
 def forget(board):
     """Wipe a board's cluster state: config, apps, patches, journal and the "joined" flag."""
-    board.run(_FORGET)
+    keys = "joined", nvs.APP, nvs.GOOD_APP, nvs.PATCH, nvs.GOOD_PATCH
+    board.run(_FORGET % (keys,))
 
 
 def compiled_app(path):
