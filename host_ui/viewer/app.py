@@ -1,4 +1,4 @@
-"""Opens the viewer for a cluster, a recording or a lesson, and waits until it is closed."""
+"""Entry points that open the viewer for a cluster, a recording or a lesson."""
 
 import os
 import signal
@@ -14,12 +14,24 @@ from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import application, not_null
 from raftnow.host_ui.viewer.window import Window
 
-STATE_S = 5  # more than simulated nodes need to answer, also on a busy computer
+STATE_S = 5  # ample time for simulated nodes to report their state, even on a busy host
 
 
 def run(cluster: ClusterConfig, title: str = "raftnow", greets: bool = False, **options) -> int:
-    """Open the viewer for `cluster`. Returns the exit code when the user or a signal has closed it.
-    `greets` and `options`: see Window. Raises LinkError if the collector has no address."""
+    """Show the live `cluster` until the user or a signal closes the viewer.
+
+    Args:
+        cluster: The cluster's configuration.
+        title: The window title.
+        greets: Whether a first-time user gets the tour.
+        **options: Passed to `Window`.
+
+    Returns:
+        The exit code.
+
+    Raises:
+        LinkError: The collector has no address.
+    """
     with Link.to(cluster) as link:
         if greets:  # the tour must know whether the nodes are simulated
             link.run(lambda: link.client.subscription.state, STATE_S)
@@ -27,13 +39,17 @@ def run(cluster: ClusterConfig, title: str = "raftnow", greets: bool = False, **
 
 
 def replay(path: str, **options) -> int:
-    """Open the viewer for the recording `path`; returns as `run`. Raises RecordingError."""
+    """Show the recording at `path`, and return the exit code when the viewer closes.
+
+    Raises:
+        RecordingError: The file is not a readable recording.
+    """
     with Recording(path) as recording:
         return _show(None, os.path.basename(path), replay=Replay(recording), **options)
 
 
 def teach(name: str, perform: Callable) -> int:
-    """Open the viewer for the lesson `name`; returns as `run`. `perform`: see Window."""
+    """Show the lesson `name`, and return the exit code. See `Window` for `perform`."""
     return _show(None, name, replay=perform(name), perform=perform, lesson=name)
 
 

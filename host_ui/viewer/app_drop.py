@@ -1,4 +1,4 @@
-"""Sends an app to all nodes if its file is dropped on the window. No Qt."""
+"""Deployment of an app whose file is dropped on the window. Independent of Qt."""
 
 from collections.abc import Callable
 
@@ -8,12 +8,18 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import STALE
 
-RUNS_MS = 1000  # after this time, the nodes run the new app
+RUNS_MS = 1000  # time allowed for the nodes to start the new app
 
 
 class AppDrop:
-    """`load(path, is_source)` returns (name, bundle, number) of an app, or raises ValueError.
-    Simulated nodes get the source. `show_text(text)` shows the progress. Call `tick` regularly."""
+    """Uploads an app to the nodes and then starts it. Call `tick` regularly.
+
+    Args:
+        link: The connection to the cluster.
+        load: `load(path, is_source)` returns the app's (name, bundle, number), or raises
+            ValueError. Simulated nodes get source code.
+        show_text: Displays a progress message.
+    """
 
     def __init__(self, link: Link, load: Callable, show_text: Callable[[str], None]):
         self._link = link
@@ -22,10 +28,14 @@ class AppDrop:
         self._push = None
         self._name = ""
         self._number = 0
-        self._poll_ms = None  # when to ask the nodes what they run
+        self._poll_ms = None  # when to poll the nodes for their app status
 
     def take(self, path: str, model: Model) -> None:
-        """Send the app to the nodes that are heard. Raises ValueError if it cannot run."""
+        """Start uploading the app at `path` to all reachable nodes.
+
+        Raises:
+            ValueError: The app cannot be loaded.
+        """
         self._name, bundle, self._number = self._load(
             path, self._link.client.subscription.state is not None
         )
@@ -34,18 +44,18 @@ class AppDrop:
         self._show_text(f"sending {self._name} to {len(nodes)} nodes")
 
     def tick(self, now_ms: int) -> None:
-        """Do what is due."""
+        """Advance the upload, start the app once it is complete, and then poll its status."""
         if self._poll_ms is not None and now_ms >= self._poll_ms:
             self._poll_ms = None
             for node in self._link.client.nodes:
-                # the model hears the answer
+                # The model picks up the response.
                 self._link.client.read(node, now_ms, STALE, APP_STATUS)
         leader = self._link.leader()
         if self._push is None or leader is None or not self._push.step(now_ms):
             return
         push, self._push = self._push, None
         if push.problem:
-            self._show_text(f"nothing has changed: {push.problem}")
+            self._show_text(f"the app was not deployed: {push.problem}")
         else:
             self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
             self._poll_ms = now_ms + RUNS_MS

@@ -1,4 +1,4 @@
-"""A strip above the topology view, with a text and buttons. Without a text, it is hidden."""
+"""The base class of the banners above the topology view."""
 
 from collections.abc import Callable, Mapping
 
@@ -9,7 +9,12 @@ from raftnow.host_ui.viewer import theme
 
 
 class Banner(QFrame):
-    """`name`: for its colours in the style sheet. `buttons`: {text: what a click does}."""
+    """A strip with a text and buttons, hidden while the text is empty.
+
+    Args:
+        name: The object name, which selects its colours in the style sheet.
+        buttons: Maps each button's label to its click handler.
+    """
 
     def __init__(self, name: str, buttons: Mapping[str, Callable[[], object]] | None = None):
         super().__init__()
@@ -29,8 +34,13 @@ class Banner(QFrame):
         self.hide()
 
     def show_text(self, text: str, lines: int = 1) -> None:
-        """Show `text`, in HTML; "" hides the strip. It is at least so many `lines` high, so that
-        the topology view below does not move when the text changes."""
+        """Show the HTML `text`, or hide the banner if it is empty.
+
+        Args:
+            text: HTML. The caller must escape untrusted parts.
+            lines: Minimum height in lines, so that the topology view does not move when the text
+                changes.
+        """
         self.label.setMinimumHeight(lines * self.fontMetrics().lineSpacing())
         if text != self.label.text():
             self.label.setText(text)

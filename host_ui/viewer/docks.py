@@ -1,4 +1,4 @@
-"""The panels as docks: users can open, move and close them, and the window remembers that."""
+"""Dockable panels, whose layout persists between sessions."""
 
 from itertools import pairwise
 
@@ -10,29 +10,35 @@ from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import not_null
 
-LAYOUT = 4  # version of the first layout: count up when you change it
+LAYOUT = 4  # version of the default layout: increment it when you change the layout
 BOTTOM, RIGHT = Qt.DockWidgetArea.BottomDockWidgetArea, Qt.DockWidgetArea.RightDockWidgetArea
-AT_FIRST = "store"  # the only open panel in a new window
-TABS = ("nodes", "logs", "events", "frames")  # below the store, as tabs
-WIDTH = 620  # px, of the panels on the right
-TITLES, LEAST = 60, 200  # px: height of title and tab; smallest height of a panel
+AT_FIRST = "store"  # the only panel that is open by default
+TABS = ("nodes", "logs", "events", "frames")  # tabbed below the store panel
+WIDTH = 620  # px: width of the panels on the right
+TITLES, LEAST = 60, 200  # px: height of title bar plus tab; minimum panel height
 
 
 def is_seen(widget: QWidget) -> bool:
-    """True if a part of it can be seen. For Qt, hidden tabs are visible, too."""
+    """Return whether any part of `widget` is on screen. Qt calls background tabs visible, too."""
     return widget.isVisible() and not widget.visibleRegion().isEmpty()
 
 
 class Docks:
-    """The docks of `window` with `panels` (by name). Their positions are kept in `preferences`."""
+    """The dock widgets of a main window.
+
+    Args:
+        window: The main window.
+        panels: Maps each name in PANELS to its widget.
+        preferences: Where the layout is saved.
+    """
 
     def __init__(self, window: QMainWindow, panels: dict[str, QWidget], preferences: Preferences):
         self._window = window
         self._preferences = preferences
         self.docks = {}
-        self.actions = {}  # panel: the action that shows or hides it
+        self.actions = {}  # panel name -> the action that toggles it
         self.buttons = []  # the same actions as buttons
-        self._fitted = set()  # panels that have had their best size once
+        self._fitted = set()  # panels that have already been given their preferred size
         window.setCorner(Qt.Corner.BottomRightCorner, RIGHT)
         window.setTabPosition(RIGHT, QTabWidget.TabPosition.North)
         for name, title, key in PANELS:
@@ -43,7 +49,7 @@ class Docks:
             action.setCheckable(True)
             action.triggered.connect(lambda _, name=name: self._switch(name))
             action.setShortcut(key)
-            action.setToolTip(f"Show or hide the panel {title} ({key})")
+            action.setToolTip(f"Show or hide the {title} panel ({key})")
             window.addAction(action)
             button = QToolButton()
             button.setDefaultAction(action)
@@ -51,7 +57,7 @@ class Docks:
         self.reset()
 
     def reset(self) -> None:
-        """Bring back the first layout."""
+        """Restore the default layout."""
         for name, dock in self.docks.items():
             dock.setFloating(False)
             self._window.addDockWidget(BOTTOM if name == "timeline" else RIGHT, dock)
@@ -61,7 +67,7 @@ class Docks:
         self._fitted = set()
 
     def restore(self) -> None:
-        """Bring back the layout of the last time."""
+        """Restore the saved layout, or the default one if none is usable."""
         state = QByteArray.fromHex(self._preferences.get("layout", "").encode())
         self._window.restoreGeometry(
             QByteArray.fromHex(self._preferences.get("geometry", "").encode())
@@ -77,8 +83,7 @@ class Docks:
         self._preferences.put("geometry", self._window.saveGeometry().data().hex())
 
     def fit(self) -> None:
-        """Give each panel its best size when it is opened for the first time. Also update the
-        buttons that show which panels are open."""
+        """Resize panels when they are first opened, and update the toggle buttons."""
         seen = {name for name, dock in self.docks.items() if is_seen(dock.widget())}
         for name, action in self.actions.items():
             action.setChecked(name in seen)
@@ -94,22 +99,22 @@ class Docks:
             share(below, [LEAST] * len(below), Qt.Orientation.Vertical)
 
     def _wanted(self, dock: QDockWidget) -> int:
-        """The best height of a panel, px. Tabs share one place, as high as the highest of them."""
+        """Return a panel's preferred height in px: the greatest of all panels tabbed with it."""
         tabs = [dock, *self._window.tabifiedDockWidgets(dock)]
         return max(LEAST, *(not_null(one.widget()).sizeHint().height() + TITLES for one in tabs))
 
     def show(self, name: str) -> None:
-        """Show a panel, also if it was closed or is behind another tab."""
+        """Open a panel and bring its tab to the front."""
         self.docks[name].show()
         self.docks[name].raise_()
 
     def _switch(self, name: str) -> None:
-        """Close the panel if it can be seen; else show it."""
+        """Close the panel if it is on screen, otherwise show it."""
         if is_seen(self.docks[name].widget()):
             self.docks[name].close()
         else:
             self.show(name)
 
     def pull_out(self, name: str) -> None:
-        """Move a panel out of the tabs, to its own place below the others."""
+        """Move a panel out of the tab group and dock it below the others."""
         self._window.addDockWidget(RIGHT, self.docks[name])

@@ -1,4 +1,4 @@
-"""The lists of events and of frames, each with a filter."""
+"""The Events and Frames panels, both filterable lists."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -36,11 +36,11 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
 
-SEARCH_S = 0.005  # how long one refresh may search for frames
-AT_ONCE_S = 0.2  # the same for a click: meanwhile, the window stands still
+SEARCH_S = 0.005  # time budget for the frame search in each refresh
+AT_ONCE_S = 0.2  # time budget after a click; the UI blocks meanwhile
 NEWS_MS = 1500  # how long an important event stays in the status bar
 NO_PARENT = QModelIndex()
-# {kind of event: (sign, colour)}, the most important kind last.
+# Event kind -> (symbol, colour), in increasing order of importance.
 KINDS = {
     BACK: ("●", "good"),
     COMMIT: ("✓", "text"),
@@ -55,13 +55,13 @@ KINDS = {
 
 
 def clock_time(wall_ms: float) -> str:
-    """A Unix time in ms as the time of day."""
+    """Format a Unix time in ms as local time of day."""
     seconds, ms = divmod(int(wall_ms), 1000)
     return time.strftime("%H:%M:%S", time.localtime(seconds)) + f".{ms:03}"
 
 
 def news(model: Model, now_ms: float) -> Event | None:
-    """The event for the status bar: the last one, or a more important one of a moment ago."""
+    """Return the event for the status bar: the most important recent one, else the latest."""
     recent = [event for event in model.events if now_ms - event.at_ms < NEWS_MS]
     recent = recent or list(model.events)[-1:]
     weights = list(KINDS)
@@ -69,7 +69,7 @@ def news(model: Model, now_ms: float) -> Event | None:
 
 
 class _Rows(QAbstractListModel):
-    """A line of text for each item in `rows`."""
+    """A list model with one line of text for each item in `rows`."""
 
     def __init__(self, text: Callable, colour: Callable):
         super().__init__()
@@ -92,8 +92,17 @@ class _Rows(QAbstractListModel):
 
 
 class FilteredList(QWidget):
-    """A list with a filter above it, the newest row first. The signal `chosen(row)` is sent when
-    the user clicks a row, or presses Enter. `text(row)` and `colour(row)`: how a row looks."""
+    """A list, newest row first, with a filter field above it.
+
+    Emits `chosen(row)` when the user clicks a row or presses Enter.
+
+    Args:
+        name: The accessible name.
+        example: An example filter, for the placeholder text.
+        names: The field names that a filter may use.
+        text: Returns the text of a row.
+        colour: Returns the colour of a row, as a name in theme.COLOURS.
+    """
 
     chosen = pyqtSignal(object)
 
@@ -105,7 +114,7 @@ class FilteredList(QWidget):
         self.line.setPlaceholderText(f"Filter, for example: {example}")
         self.line.setToolTip("You can filter by: " + ", ".join(names))
         self.line.setClearButtonEnabled(True)
-        self.line.setAccessibleName(f"Filter of the {name}")
+        self.line.setAccessibleName(f"Filter for {name}")
         self.line.textChanged.connect(self._take)
         self.wrong = QLabel()
         self.wrong.setWordWrap(True)
@@ -132,7 +141,7 @@ class FilteredList(QWidget):
         self.wrong.setVisible(bool(wrong))
 
     def show_rows(self, rows: list) -> None:
-        """Show `rows`. The chosen row and the scroll position stay."""
+        """Show `rows`, preserving the selection and the scroll position."""
         model, view, before = self.model, self.view, self.model.rows
         if rows == before:
             return
@@ -149,7 +158,7 @@ class FilteredList(QWidget):
 
 
 class Events(FilteredList):
-    """The events. `wall_ms` plus a time of the model is Unix time."""
+    """The Events panel. `wall_ms` is the offset from model time to Unix time, in ms."""
 
     def __init__(self, wall_ms: float):
         def text(event: Event) -> str:
@@ -169,7 +178,7 @@ class Events(FilteredList):
 
 
 class Frames(QSplitter):
-    """The frames of `history` up to the shown moment, and the fields of the chosen one."""
+    """The Frames panel: the frames up to the displayed time, and the selected frame's fields."""
 
     def __init__(self, history: History):
         super().__init__()
@@ -190,14 +199,14 @@ class Frames(QSplitter):
         self._searched = self.list.filter
         self.fields = QTextEdit()
         self.fields.setReadOnly(True)
-        self.fields.setAccessibleName("fields of the frame")
+        self.fields.setAccessibleName("frame fields")
         self.received = None  # the frame whose fields are shown
         self.addWidget(self.list)
         self.addWidget(self.fields)
         self.setSizes([500, 400])
 
     def refresh(self, number: int) -> None:
-        """Show the frames up to item `number`. A long search goes on in the next call."""
+        """Show the frames up to history item `number`. A long search resumes in the next call."""
         self._find(number, SEARCH_S)
 
     def _find(self, number: int, seconds: float) -> None:
@@ -209,8 +218,10 @@ class Frames(QSplitter):
         self.list.show_rows(list(self._search.found))
 
     def show_only(self, text: str, number: int) -> None:
-        """Filter by `text` the frames up to item `number`, and show the fields of the oldest one
-        that is found at once."""
+        """Apply the filter `text` up to history item `number`, and select a matching frame.
+
+        The oldest match found within AT_ONCE_S is selected.
+        """
         self.list.line.setText(text)
         self._find(number, AT_ONCE_S)
         if self.list.model.rows:

@@ -1,4 +1,4 @@
-"""Faults that the user causes: the actions of the menu Node, and a strip with active faults."""
+"""Fault injection: the Node menu's actions, the fault dialog and the active faults banner."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -34,18 +34,22 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.qt import not_null
 
-HELP = "Choose a fault. You can change it below, for example: mute 3 30% for 10 s"
+HELP = "Select a fault. You can edit it below, for example: mute 3 30% for 10 s"
 
 
 class FaultBanner(Banner):
-    """`window`: a host_ui.viewer.window.Window. `simulated`: a
-    host_ui.client.simulated.SimulationControl; false if the nodes are real."""
+    """Injects faults and lists the active ones.
+
+    Args:
+        window: A host_ui.viewer.window.Window.
+        simulated: A host_ui.client.simulated.SimulationControl; falsy for real boards.
+    """
 
     def __init__(self, window, simulated=None):
         super().__init__("fault", {"End all faults": self.heal})
         self._window = window
         self._simulated = simulated
-        self._may = False  # True: the user has agreed to faults on real boards
+        self._is_confirmed = False  # whether the user has confirmed fault injection on real boards
         self._actions = window.link and NodeActions(window.history, window.link.client, simulated)
 
     def tick(self, now_ms: int) -> None:
@@ -58,11 +62,11 @@ class FaultBanner(Banner):
                 left_s = (at_ms + fault.lasts_ms - now_ms + 999) // 1000
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
         if not texts and self._window.topology.groups:
-            texts = ["Some nodes do not hear each other."]
+            texts = ["The network is partitioned."]
         self.show_text(escape(" · ".join(texts)))
 
     def entitle(self, actions: dict[str, QAction]) -> None:
-        """Update the texts of the menu Node for the chosen node."""
+        """Update the Node menu's labels for the selected node."""
         for name, (label, _) in self._offers().items():
             actions[name].setText(label)
 
@@ -75,51 +79,49 @@ class FaultBanner(Banner):
 
     @property
     def node(self) -> int | None:
-        """The node for the actions: the chosen one, or else the leader."""
+        """The target of the actions: the selected node, or else the leader."""
         return self._window.topology.selected or self._window.history.model.leader()
 
     def offered(self, name: str) -> None:
-        """Do the action `name`, one of NodeActions.offers, to `node`."""
+        """Apply the action `name`, a key of NodeActions.offers, to the target node."""
         if self.node is None:
-            self._window.complain("Choose a node first: click it, or press its number.")
+            self._window.complain("Select a node first: click it, or press its number.")
         elif self._actions:
             self.inject(self._offers()[name][1])
 
     def inject(self, words: str) -> None:
-        """Cause the fault in `words`, written as on the command line."""
+        """Inject the fault `words`, in command line syntax, and show any error in a dialog."""
         try:
             self._do(parse(words))
         except FaultError as error:
             self._window.complain(str(error))
 
     def _do(self, fault: Fault) -> None:
-        """Begin `fault`. On real boards, ask the user first. Raises FaultError."""
+        """Inject `fault`, after confirmation if the boards are real. Raises FaultError."""
         if self._actions is None or not self._window.player.live:
             return
-        if not (self._may or self._simulated):
-            question = (
-                "This causes a fault on real boards. It ends by itself after some time. Continue?"
-            )
+        if not (self._is_confirmed or self._simulated):
+            question = "This injects a fault into real boards. It expires automatically. Continue?"
             answer = QMessageBox.question(self._window, "Faults", question)
-            self._may = answer == QMessageBox.StandardButton.Yes
-            if not (self._may or self._simulated):
+            self._is_confirmed = answer == QMessageBox.StandardButton.Yes
+            if not (self._is_confirmed or self._simulated):
                 return
         self._actions.do(fault, self._window.now_ms())
         self._window.link.flush()
         self.tick(self._window.now_ms())
 
     def ask(self) -> None:
-        """Open the list of all faults."""
+        """Open the fault dialog."""
         nodes = self._window.history.model.node_ids()
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
         can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
         FaultDialog(self._window, can, self._do).open()
 
-    # For the tour.
+    # Used by the tour.
 
     def part(self, groups: list[list[int]]) -> None:
-        """From now on, each node hears only the nodes of its own group."""
+        """Partition the network, so that each node reaches only the nodes of its own group."""
         self._actions.part(groups, self._window.now_ms())
 
     def heal(self) -> None:
@@ -128,12 +130,12 @@ class FaultBanner(Banner):
 
 
 class FaultDialog(QDialog):
-    """A list of `faults` with their explanations. `do(fault)` is called with the chosen one."""
+    """A dialog that lists and explains `faults`, and calls `do(fault)` with the selected one."""
 
     def __init__(self, parent: QWidget, faults: Sequence[Fault], do: Callable[[Fault], object]):
         super().__init__(parent)
         self._do = do
-        self.setWindowTitle("Cause a fault")
+        self.setWindowTitle("Inject a fault")
         self.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
         self.list = QTreeWidget()
         self.list.setColumnCount(2)
@@ -151,7 +153,7 @@ class FaultDialog(QDialog):
         self.list.itemDoubleClicked.connect(self.accept)
         self.list.setCurrentItem(self.list.topLevelItem(0))
         buttons = QDialogButtonBox()
-        accept = buttons.addButton("Do it", QDialogButtonBox.ButtonRole.AcceptRole)
+        accept = buttons.addButton("Inject", QDialogButtonBox.ButtonRole.AcceptRole)
         not_null(accept).setObjectName("main")
         buttons.addButton(QDialogButtonBox.StandardButton.Cancel)
         buttons.accepted.connect(self.accept)
@@ -163,7 +165,7 @@ class FaultDialog(QDialog):
         self.resize(560, 440)
 
     def accept(self) -> None:
-        """Cause the fault. An error is shown in the dialog, which stays open."""
+        """Inject the fault. On an error, show it and keep the dialog open."""
         try:
             self._do(parse(self.line.text()))
         except FaultError as error:

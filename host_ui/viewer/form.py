@@ -1,4 +1,4 @@
-"""The form below the store: it changes a key, and shows the steps of that change."""
+"""The form in the Store panel, which writes a key and shows the progress of the write."""
 
 from collections.abc import Callable
 
@@ -30,43 +30,43 @@ COLOURS = {
     requests.STATE_INDETERMINATE: "warn",
 }
 SET, ADD, CAS, DELETE = "set", "add", "set if", "delete"
-# {kind of change: explanation}
+# Operation -> tooltip.
 WHAT = {
     SET: "Set the key to this value.",
-    ADD: "Add this number to the value of the key. -1 makes it smaller.",
-    CAS: "Set the key only if it has the value that you expect (compare-and-set).",
+    ADD: "Add this integer to the key's value. A negative integer subtracts.",
+    CAS: "Set the key only if it has the expected value (compare-and-set).",
     DELETE: "Delete the key and its value.",
 }
 
 
 class Form(QWidget):
-    """Changes the store through `link`, and shows the steps from `model`."""
+    """A form that sends writes through `link` and reads their progress from `model`."""
 
     def __init__(self, link: Link, model: Model):
         super().__init__()
         self._link = link
         self._model = model
-        self.command = None  # the last change
+        self.command = None  # the most recent write
         self._shown = None
         self.what = QComboBox()
         self.what.addItems(WHAT)
         self.what.setAccessibleName("change")
         self.what.currentTextChanged.connect(self._choose)
-        self.key = self._field("key", "lamp", "A number, or a name of at most 32 letters.")
-        tip = "If the key has another value, nothing changes. For a missing key, type: nothing"
+        self.key = self._field("key", "lamp", "An integer, or a name of at most 32 bytes.")
+        tip = "If the current value differs, nothing changes. To expect no value, type: nothing"
         self.expected = self._field("if it is", "34", tip)
-        tip = "An integer, or a string of at most 128 letters. An integer stays an integer."
+        tip = "An integer, or a string of at most 128 bytes. Integer values stay integers."
         self.value = self._field("value", "34", tip)
-        tip = "The node that gets the change and sends it to the leader. Empty: any node."
+        tip = "The node that forwards the write to the leader. Leave it empty for any node."
         self.node = self._field("node", "any", tip)
         self.button = QPushButton("Change")
         self.button.setObjectName("main")
         self.button.setAutoDefault(True)
         self.button.clicked.connect(self.submit)
         self.again = QPushButton("Try again")
-        self.again.setToolTip("Ask another node. The change is still made only once.")
+        self.again.setToolTip("Retry through another node. The write is applied at most once.")
         self.again.clicked.connect(lambda: self._do(self._ask_again))
-        self.result = QLabel("Any node accepts a change. The leader sends it to all nodes.")
+        self.result = QLabel("Any node accepts a write. The leader replicates it to all nodes.")
         self.result.setWordWrap(True)
         self.result.setAlignment(Qt.AlignmentFlag.AlignTop)
         self.result.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
@@ -103,20 +103,20 @@ class Form(QWidget):
         self.again.hide()
 
     def _choose(self, what: str) -> None:
-        """Show the fields that a change of the kind `what` needs."""
+        """Show only the fields that the operation `what` needs."""
         self.what.setToolTip(WHAT[what])
         for field, is_shown in ((self.expected, what == CAS), (self.value, what != DELETE)):
             field.setVisible(is_shown)
             self._labels[field].setVisible(is_shown)
 
     def fill(self, key: Key) -> None:
-        """The user has clicked `key`: fill it in, and go to the value."""
+        """Fill in `key`, and move the focus to the value field."""
         self.key.setText(str(key))
         self.value.setFocus()
         self.value.selectAll()
 
     def submit(self) -> None:
-        """Send the change. If a field is wrong, mark it and say why."""
+        """Send the write. If a field is invalid, highlight it and show the reason."""
         self._do(self._submit)
 
     def _do(self, do: Callable[[], None]) -> None:
@@ -146,26 +146,26 @@ class Form(QWidget):
         self._link.flush()
 
     def _node(self) -> int | None:
-        """The node in the form; None: any node."""
+        """Return the node id entered in the form, or None for any node."""
         text = self.node.text().strip()
         if not text:
             return None
         node = read_integer(text, "node")
         requests.check_node(node)
         if node not in self._model.nodes:
-            there = ", ".join(map(str, self._model.node_ids()))
-            raise ValueError(f"node {node} has not been heard" + (there and f", only {there}"))
+            known = ", ".join(map(str, self._model.node_ids()))
+            raise ValueError(f"node {node} is unknown" + (known and f"; known nodes: {known}"))
         return node
 
     def _ask_again(self) -> None:
-        """Ask any node. The change keeps its number, so it is applied only once."""
+        """Retry through any node. The write keeps its number, so it is applied at most once."""
         assert self.command is not None  # else the button is hidden
         self._link.client.retry(self.command, None, self._link.now_ms())
         self._link.flush()
 
     def refresh(self) -> None:
-        """Show the state of the last change."""
-        letters = self.fontMetrics()  # the user may have changed their size
+        """Show the state of the most recent write."""
+        letters = self.fontMetrics()  # the user may have changed the font size
         for field in (self.key, self.expected, self.value, self.node):
             field.setMinimumWidth(letters.horizontalAdvance("leader") + 24)
         self.result.setMinimumHeight(3 * letters.height())

@@ -1,5 +1,4 @@
-"""Shows an alarm if an invariant of Raft is broken, with the two frames that contradict each
-other."""
+"""The alarm banner, which shows a violated Raft invariant and the two conflicting frames."""
 
 from collections.abc import Callable
 from html import escape
@@ -13,24 +12,32 @@ from raftnow.host_ui.viewer.events import clock_time
 
 
 class InvariantBanner(Banner):
-    """Alarms of the model of `player`. `go(ms)` shows a moment. `summary`: a button for the
-    window."""
+    """Shows the alarms of the trace checker.
+
+    Args:
+        player: Provides the model at the displayed time.
+        go: Seeks to a time in ms.
+        explain: Opens the table of invariants.
+
+    Attributes:
+        summary: A button for the status bar that shows whether all invariants hold.
+    """
 
     def __init__(self, player: Player, go: Callable[[float], None], explain: Callable[[], None]):
         super().__init__("alarm", {"Show the moment": self._go, "Close": self._close})
         self._player = player
         self._go_to = go
-        self._seen = 0  # how many alarms the user has closed
-        self._alarm = None  # the one that is shown
+        self._seen = 0  # number of alarms that the user has dismissed
+        self._alarm = None  # the alarm on display
         self.summary = QPushButton()
-        self.summary.setToolTip("Show all invariants of Raft (F3)")
+        self.summary.setToolTip("Show all safety invariants (F3)")
         self.summary.clicked.connect(explain)
 
     def refresh(self) -> None:
-        """Update the alarm and the button for the shown moment."""
+        """Update the banner and the summary button for the displayed time."""
         checker = self._player.model.checker
         text = (
-            f"✘ broken: {', '.join(checker.broken)}"
+            f"✘ violated: {', '.join(checker.broken)}"
             if checker.broken
             else "✔ Safety invariants hold"
         )
@@ -42,7 +49,7 @@ class InvariantBanner(Banner):
 
     def _text(self, alarm: Alarm) -> str:
         wall_ms = self._player.history.wall_ms
-        lines = [f"<b>✘ {alarm.property} is broken:</b> {escape(alarm.text)}"]
+        lines = [f"<b>✘ {alarm.property} is violated:</b> {escape(alarm.text)}"]
         lines += [
             f"{clock_time(claim.source.at_ms + wall_ms)} &nbsp; <b>node {claim.node}</b>"
             f" {escape(claim.text)} &nbsp; ({escape(claim.frame)})"
@@ -59,7 +66,7 @@ class InvariantBanner(Banner):
         self.refresh()
 
     def table(self) -> str:
-        """An HTML table of all invariants, and whether they hold."""
+        """Return an HTML table of all invariants and whether each holds."""
         checker, rows = self._player.model.checker, ""
         for name, invariant in PROPERTIES.items():
             sign, text = "✘" if name in checker.broken else "✔", checker.broken.get(name, invariant)

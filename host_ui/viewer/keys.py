@@ -1,4 +1,4 @@
-"""The table of all actions in the viewer: for the menus, the keys, and the list of keys."""
+"""Action definitions, from which the menus, the shortcuts and the help sheet are built."""
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -9,8 +9,16 @@ FILE, VIEW, TIME, NODE, LESSON, HELP = MENUS
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One action. `text`: its line in `menu`; `menu` "": it only has a key. `keys`: as Qt writes
-    them. `is_switch`: it can be on or off, and `act(on)` is called."""
+    """One action of the viewer.
+
+    Attributes:
+        name: Its identifier.
+        menu: One of MENUS, or "" if it only has a shortcut.
+        text: Its label.
+        keys: Its shortcuts in Qt's notation, separated by "; ".
+        act: Its handler.
+        is_switch: Whether it is a toggle, whose handler is called as `act(on)`.
+    """
 
     name: str
     menu: str
@@ -20,7 +28,7 @@ class Row:
     is_switch: bool = False
 
 
-# Name, title and key of each panel.
+# Name, title and shortcut of each panel.
 PANELS = (
     ("store", "Store", "F4"),
     ("nodes", "Nodes", "F5"),
@@ -33,7 +41,7 @@ SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("+-", "+−"), (";", " "))
 
 
 def sheet(rows: Iterable[Row]) -> Iterator[tuple[str, str]]:
-    """Yield (keys, what they do)."""
+    """Yield (shortcut, description) for the help sheet."""
     for row in rows:
         keys = row.keys
         for written, shown in SHOWN_KEYS:
@@ -42,5 +50,5 @@ def sheet(rows: Iterable[Row]) -> Iterator[tuple[str, str]]:
             where = f"{row.menu}: " if row.menu else ""
             yield keys, f"{where}{row.text}".replace("&", "")
     for _, title, key in PANELS:
-        yield key, f"Show or hide the panel {title}"
-    yield "1 … 9", "Choose that node"
+        yield key, f"Show or hide the {title} panel"
+    yield "1 … 9", "Select that node"

@@ -1,4 +1,4 @@
-"""The strip of a lesson: its question, and then the answer."""
+"""The lesson banner, which shows a question and then its answer."""
 
 from collections.abc import Callable
 from html import escape
@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer.qt import not_null
 
 
 class LessonBanner(Banner):
-    """For the lesson `name`, which `player` shows. `teach(name)` opens another lesson."""
+    """The banner for the lesson `name`, played by `player`. `teach(name)` opens another lesson."""
 
     def __init__(self, name: str, player: Player, teach: Callable[[str], None]):
         super().__init__(
@@ -33,7 +33,7 @@ class LessonBanner(Banner):
         return self.lesson.title
 
     def refresh(self, _now_ms: int) -> None:
-        """Show the text and the buttons of this moment."""
+        """Update the text and the buttons for the displayed time."""
         lesson = self.lesson
         yes, no, following = self.buttons.values()
         for one in (yes, no):
@@ -44,4 +44,4 @@ class LessonBanner(Banner):
         answer = f"<b>{answer}</b>" if answer else ""
         self.show_text(f"<b>{escape(lesson.title, quote=False)}</b>{position}<br>{answer}{rest}", 3)
         if lesson.hold():
-            yes.setFocus()  # to answer by keyboard
+            yes.setFocus()  # so that the user can answer by keyboard

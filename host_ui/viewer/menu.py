@@ -1,31 +1,30 @@
-"""A menu whose shortcuts also work while it is open. In a menu of Qt, only the underlined letters
-do."""
+"""A menu whose shortcuts also work while it is open. An open QMenu only handles mnemonics."""
 
 from PyQt6.QtCore import QKeyCombination, Qt
 from PyQt6.QtGui import QAction, QKeyEvent, QKeySequence
 from PyQt6.QtWidgets import QMenu
 
-# Keys that move through menus.
+# Menu navigation keys.
 MOVE = {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Up, Qt.Key.Key_Down}
 
 
 class Menu(QMenu):
-    """If a shortcut is pressed, the menu closes and its action runs."""
+    """A QMenu that closes and triggers an action when that action's shortcut is pressed."""
 
     def keyPressEvent(self, event: QKeyEvent) -> None:
-        action = self._meant(event)
+        action = self._action_for(event)
         if action is None:
             super().keyPressEvent(event)
         else:
             self.close()
             action.trigger()
 
-    def _meant(self, event: QKeyEvent) -> QAction | None:
+    def _action_for(self, event: QKeyEvent) -> QAction | None:
         key, held = Qt.Key(event.key()), event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
         if key in MOVE or key == Qt.Key.Key_Space and self.activeAction():
             return None
         pressed = [QKeySequence(QKeyCombination(held, key))]
-        # Many keyboards need Shift for signs such as "?".
+        # Many keyboard layouts need Shift for symbols such as "?".
         if key < Qt.Key.Key_AsciiTilde and not chr(key).isalnum():
             held &= ~Qt.KeyboardModifier.ShiftModifier
             pressed.append(QKeySequence(QKeyCombination(held, key)))

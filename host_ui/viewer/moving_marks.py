@@ -1,7 +1,7 @@
-"""The marks that move over the topology view. Each one is a frame that was heard, in slow motion.
+"""The animated marks of the topology view. Each shows one received frame in slow motion.
 
-The mark of a frame to all nodes goes to each of them and fades on its way, as nobody knows which
-nodes received it.
+A broadcast is drawn as one mark per possible receiver. These marks fade before they arrive, because
+the host does not know which nodes received the frame.
 """
 
 from collections import deque
@@ -14,13 +14,13 @@ from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.viewer import theme
 from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID
 
-MOVING_MS = 450  # a frame is on the air for about a millisecond
-MARKS_MAX = 600  # the newest, if there are too many
-STANDS_AT = 0.5  # of the way, if marks do not move
-REACH = 4.5  # px from a mark's middle to its edge
-FADING = 0.25  # the part of the way on which a mark fades
+MOVING_MS = 450  # animation time; a real transmission takes about a millisecond
+MARKS_MAX = 600  # beyond this, the oldest marks are dropped
+STANDS_AT = 0.5  # position along the path, 0 to 1, if animation is off
+REACH = 4.5  # px: radius of a mark
+FADING = 0.25  # final fraction of the path, over which a mark fades
 
-# {kind of frame (host_ui.model.scene.sign_of): (shape, colour)}
+# Frame kind (host_ui.model.scene.sign_of) -> (shape, colour).
 SIGNS = {
     "heartbeat": ("dot", theme.SKY),
     "entry": ("square", theme.BLUE),
@@ -39,12 +39,12 @@ CORNERS = {
 
 
 def polygon(shape: str, at: QPointF, reach: float) -> QPolygonF:
-    """The polygon `shape`, one of CORNERS, with its middle at `at`."""
+    """Return the polygon `shape`, a key of CORNERS, centred on `at` and scaled by `reach` px."""
     return QPolygonF([at + QPointF(x * reach, y * reach) for x, y in CORNERS[shape]])
 
 
 def paint_sign(painter: QPainter, name: str, at: QPointF, line: str) -> None:
-    """Paint the mark `name`, one of SIGNS, with an outline of the colour `line`."""
+    """Paint the mark `name`, a key of SIGNS, with the outline colour `line`."""
     shape, colour = SIGNS[name]
     painter.setPen(QPen(QColor(line), 1))
     painter.setBrush(QColor(colour))
@@ -63,19 +63,19 @@ def paint_sign(painter: QPainter, name: str, at: QPointF, line: str) -> None:
 
 
 class MovingMarks:
-    """The marks that are moving now."""
+    """The marks that are currently in flight."""
 
     def __init__(self) -> None:
         self._marks = deque(maxlen=MARKS_MAX)  # (Mark, receiver), the oldest first
-        self.motion = True  # False: marks stand still
+        self.motion = True  # False: animation is off
         self.beats = True  # False: hide heartbeats and their acks
 
     def clear(self) -> None:
-        """Forget all marks."""
+        """Remove all marks."""
         self._marks.clear()
 
     def start(self, marks: Iterable[Mark], hearers: Callable[[int], Iterable[int]]) -> None:
-        """Start `marks`. A frame to all nodes goes to `hearers(sender)`."""
+        """Start animating `marks`. A broadcast moves towards each node in `hearers(sender)`."""
         for mark in marks:
             if self.beats or mark.loaded or mark.type not in (APPEND, ACK):
                 targets = hearers(mark.src) if mark.dst is None else (mark.dst,)
@@ -84,8 +84,14 @@ class MovingMarks:
     def at(
         self, now_ms: float, points: dict[int, QPointF], host: QPointF, edge: float
     ) -> Iterator[tuple[Mark, QPointF, float]]:
-        """Yield (mark, position, opacity from 0 to 1) of each mark. `points`: the middle of each
-        node; marks start and end `edge` px away from it."""
+        """Yield (mark, position, opacity from 0 to 1) for each mark in flight.
+
+        Args:
+            now_ms: The displayed time.
+            points: Maps each node id to the centre of its symbol.
+            host: The centre of the host's symbol.
+            edge: Distance from a centre at which marks start and end, in px.
+        """
         while self._marks and now_ms - self._marks[0][0].at_ms >= MOVING_MS:
             self._marks.popleft()
         for mark, target in self._marks:
@@ -100,12 +106,12 @@ class MovingMarks:
             end = 1 - start if mark.dst is not None else 0.8 - 0.5 * start
             left = min(1.0, (1 - done) / FADING)
             share = start + (done if self.motion else STANDS_AT) * (end - start)
-            # Marks in opposite directions do not cover each other.
+            # Offset sideways, so that marks in opposite directions do not overlap.
             beside = QPointF(-way.y(), way.x()) * (REACH / length)
             yield mark, one + way * share + beside, left if self.motion else 1.0
 
 
 def near(point: QPointF, other: QPointF, reach: float) -> bool:
-    """True if two points are at most `reach` px apart."""
+    """Return whether two points are within `reach` px of each other on both axes."""
     box = QRectF(other.x() - reach, other.y() - reach, 2 * reach, 2 * reach)
     return box.contains(point)

@@ -1,4 +1,4 @@
-"""Draws what is at the pins of simulated nodes: lamps, and buttons and sliders for the mouse."""
+"""The peripherals of simulated nodes: lamps, and buttons and sliders operated by mouse."""
 
 from collections.abc import Callable
 
@@ -11,8 +11,8 @@ from raftnow.host_ui.viewer.theme import look
 
 PARTS_HEIGHT = 34  # px, below a node
 HIGH, GAP = 22, 8
-LIGHT = 14  # px, from one of several lights to the next
-LIGHTS_MAX = 12  # the others are not drawn
+LIGHT = 14  # px between adjacent LEDs of a strip
+LIGHTS_MAX = 12  # further LEDs are not drawn
 SLIDER = 64
 TOUCHED = ("button", *RANGES)
 WORDS = {
@@ -25,16 +25,20 @@ WORDS = {
 
 
 class Parts:
-    """`touch(node, pin, value)` is called when the user presses a button or moves a slider."""
+    """Paints peripherals and handles mouse input on them.
+
+    Args:
+        touch: Called as `touch(node, pin, value)` when the user operates a button or slider.
+    """
 
     def __init__(self, touch: Callable[[int, int, float], object]):
         self._touch = touch
-        self._areas: list[tuple[QRectF, int, dict]] = []  # (box, node, part) of each
-        self._held: tuple[QRectF, int, dict] | None = None  # the part under the mouse button
-        self._stays = False  # True: the button stays pressed
+        self._areas: list[tuple[QRectF, int, dict]] = []  # hit areas: (box, node id, part)
+        self._held: tuple[QRectF, int, dict] | None = None  # the part that the mouse is holding
+        self._stays = False  # whether the button stays latched after the click
 
     def begin(self) -> None:
-        """Start a new repaint."""
+        """Clear the hit areas before a repaint."""
         self._areas.clear()
 
     def paint(self, painter: QPainter, seen: SceneNode, top: QPointF, space: float) -> None:
@@ -73,7 +77,7 @@ class Parts:
             brightest = max(parts)
             pure = QColor(*(255 * one // brightest for one in parts)) if brightest else QColor()
             middle = QPointF(box.left() + LIGHT * (number + 0.5), box.center().y())
-            # The eye sees a light at a tenth of its power as still bright.
+            # Brightness perception is nonlinear: a tenth of the power still looks bright.
             _shine(painter, middle, LIGHT / 2 - 2, pure, (brightest / 255) ** 0.5)
 
     def _paint_button(self, painter, box, part):
@@ -105,15 +109,18 @@ class Parts:
         return None
 
     def press(self, point: QPointF, stays: bool = False) -> bool:
-        """The mouse button is pressed at `point`. `stays`: keep a button pressed. False if there is
-        nothing to press or drag."""
+        """Handle a mouse press at `point`. With `stays`, a button is latched.
+
+        Returns:
+            Whether there is a button or slider at `point`.
+        """
         self._held = self._at(point)
         if self._held is None or self._held[2]["kind"] not in TOUCHED:
             self._held = None
             return False
         _, node, part = self._held
         if part["kind"] == "button":
-            # A click on a button that is already kept pressed releases it.
+            # A click on a latched button releases it.
             self._stays = stays and not part["value"]
             self._touch(node, part["pin"], 1)
         else:
@@ -121,7 +128,7 @@ class Parts:
         return True
 
     def drag(self, point: QPointF) -> bool:
-        """The mouse moves to `point`. False if it holds no part."""
+        """Handle a mouse move to `point`, and return whether a part is being held."""
         if self._held is None:
             return False
         box, node, part = self._held
@@ -132,13 +139,13 @@ class Parts:
         return True
 
     def release(self) -> None:
-        """The mouse button is released."""
+        """Handle a mouse release."""
         if self._held is not None and self._held[2]["kind"] == "button" and not self._stays:
             self._touch(self._held[1], self._held[2]["pin"], 0)
         self._held = None
 
     def words(self, point: QPointF) -> str:
-        """The tooltip at `point`; "": none."""
+        """Return the tooltip for `point`, or "" if there is none."""
         area = self._at(point)
         return f"pin {area[2]['pin']}: {WORDS[area[2]['kind']]}" if area else ""
 

@@ -1,4 +1,4 @@
-"""Finds problems between the nodes and this host, and of their apps. No Qt."""
+"""Diagnosis of connection problems and app failures. Independent of Qt."""
 
 from collections import deque
 
@@ -7,22 +7,22 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.wire import VERSION
 
-LOSS_S, LOSS_MAX = 5, 0.2  # share of frames that may be lost within LOSS_S
+LOSS_S, LOSS_MAX = 5, 0.2  # warn if more than this fraction of frames is lost in LOSS_S seconds
 
 
 class StatusMonitor:
-    """Watches `link`. Call `tick` regularly. `simulated`: true if the nodes run on this host."""
+    """Monitors `link`. Call `tick` regularly. `simulated` is truthy for simulated nodes."""
 
     def __init__(self, link: Link, simulated=None):
         self._link = link
         self._simulated = simulated
-        # Each second: (sent, missed, lost datagrams, rejected).
+        # One sample per second: (frames sent, frames missed, datagrams lost, frames rejected).
         self._counts = deque([(0, 0, 0, 0)], maxlen=1 + LOSS_S)
         self._due_ms = 0
-        self._complaint = ""  # a problem of a node's app
+        self._complaint = ""  # an app error that a node has reported
 
     def tick(self, model: Model, now_ms: int) -> None:
-        """Count what was heard."""
+        """Sample the counters, once per second."""
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + 1000
             nodes, client = model.nodes.values(), self._link.client
@@ -34,24 +34,24 @@ class StatusMonitor:
             self._complaint = failed[:1].upper() + failed[1:]
 
     def diagnosis(self) -> str:
-        """The problem, and what to do; "": there is none."""
-        client, unheard = self._link.client, self._link.diagnosis()
-        if unheard:
-            return unheard[0].upper() + unheard[1:]
+        """Return the current problem and its remedy, or "" if there is none."""
+        client, link_problem = self._link.client, self._link.diagnosis()
+        if link_problem:
+            return link_problem[0].upper() + link_problem[1:]
         if client.other_versions:
-            spoken = [f"node {n} speaks version {v}" for n, v in client.other_versions.items()]
+            versions = [f"node {n} uses version {v}" for n, v in client.other_versions.items()]
             return (
-                f"{', '.join(spoken)} of the protocol, this host {VERSION}: update the older one."
+                f"{', '.join(versions)} of the protocol, this host {VERSION}: update the older one."
             )
         first, last = self._counts[0], self._counts[-1]
         sent, missed, datagrams, rejected = (b - a for a, b in zip(first, last, strict=True))
         if rejected:
-            return f"The collector rejected frames of this host: {client.subscription.rejection}"
+            return f"The collector rejected frames from this host: {client.subscription.rejection}"
         if len(self._counts) > LOSS_S and missed > LOSS_MAX * max(1, sent):
             what = f"{100 * missed / sent:.0f} % of the nodes' frames are lost. "
             if self._simulated:
                 return what + "This host is too busy for so many nodes: close other programs."
             if datagrams:
-                return what + "The network between the collector and this host loses them."
+                return what + "Check the network between the collector and this host."
             return what + "Move the collector closer to the nodes."
         return self._complaint

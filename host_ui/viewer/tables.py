@@ -1,4 +1,4 @@
-"""The tables of the nodes, their stores and their logs."""
+"""The tables of the Nodes, Store and Logs panels."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -22,16 +22,24 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.message import NOBODY
 
 FRESH_MS = 1500  # how long a changed value is highlighted
-WORDS_MAX = 6  # with more nodes, columns are narrow, and show signs instead of words
-ENTRIES_MAX = 60  # of a log: only the newest are shown
+WORDS_MAX = 6  # with more nodes, columns are narrow and show symbols instead of words
+ENTRIES_MAX = 60  # only the newest log entries are shown
 UNKNOWN = "·"  # not known
 NOTHING = "–"  # known to be empty
-LETTERS_MAX = 9  # of a text; its tooltip shows all
+LETTERS_MAX = 9  # longer strings are truncated; the tooltip shows them in full
 
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """`colour`: a name in theme.COLOURS. `ground`: the background, such a name or a term."""
+    """A table cell.
+
+    Attributes:
+        text: The displayed text.
+        tip: The tooltip.
+        colour: The text colour, a name in theme.COLOURS.
+        ground: The background: such a name, a Raft term for that term's colour, or "" for none.
+        is_underlined: Whether the text is underlined.
+    """
 
     text: str
     tip: str = ""
@@ -42,7 +50,7 @@ class Cell:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A row of the table. `tip`: the tooltip of its head."""
+    """A table row: its header, the header's tooltip, and its cells."""
 
     head: str
     tip: str
@@ -50,8 +58,11 @@ class Line:
 
 
 class Table(QTableWidget):
-    """A table of Cells. The signal `chosen(row, column)` is sent when the user clicks a cell, or
-    presses Enter. Row -1: the head of the column."""
+    """A read-only table of Cells.
+
+    Emits `chosen(row, column)` when the user clicks a cell or presses Enter. Row -1 is the column
+    header.
+    """
 
     chosen = pyqtSignal(int, int)
 
@@ -75,7 +86,7 @@ class Table(QTableWidget):
         )
 
     def show_lines(self, heads: Sequence[str], lines: Sequence[Line]) -> bool:
-        """Show `lines` below `heads`. True if something has changed."""
+        """Show `lines` under the column headers `heads`, and return whether anything changed."""
         shown = heads, lines, look.name
         if shown == self._shown:
             return False
@@ -113,13 +124,13 @@ class Table(QTableWidget):
         return item
 
     def sizeHint(self) -> QSize:
-        """High enough for all rows."""
+        """Return a size that fits all rows."""
         rows = not_null(self.verticalHeader()).defaultSectionSize() * self.rowCount()
         return QSize(500, rows + not_null(self.horizontalHeader()).sizeHint().height())
 
 
 def heads(model: Model) -> list[str]:
-    """The heads of the columns, one for each node."""
+    """Return the column headers, one per node."""
     nodes, leader = model.node_ids(), model.leader()
     if len(nodes) > WORDS_MAX:
         return [str(node) for node in nodes]
@@ -160,51 +171,51 @@ def _app(node: NodeState) -> str | None:
 FACTS = (
     (
         "role",
-        "leader: gets all changes, and sends them to the others. follower: copies the leader's"
-        " log.\npre-candidate: hears no leader. candidate: asks for votes.",
+        "leader: accepts all writes and replicates them. follower: replicates the leader's log."
+        "\npre-candidate: has no contact with a leader. candidate: requests votes.",
         _role,
     ),
-    ("term", "Each election begins a new term. A term has at most one leader.", lambda b: b.term),
+    ("term", "Each election starts a new term. A term has at most one leader.", lambda b: b.term),
     (
         "voted for",
         "A node has one vote in each term, and saves it on flash.",
         lambda b: NOTHING if b.vote == NOBODY else b.vote,
     ),
-    ("last entry", "The number of the last entry in the node's log.", lambda b: b.last_index),
+    ("last entry", "The index of the last entry in the node's log.", lambda b: b.last_index),
     (
         "on flash",
-        "The entries up to this one are on flash, and survive a power cut.",
+        "Entries up to this index are durable: they survive a power cut.",
         lambda b: b.durable_index,
     ),
     (
         "committed",
-        "A majority has the entries up to this one. They never change again.",
+        "Entries up to this index are stored on a majority, and will never change.",
         lambda b: b.commit_index,
     ),
     (
         "applied",
-        "The entries up to this one are in the node's store.",
+        "Entries up to this index have been applied to the node's store.",
         lambda b: b.applied_index,
     ),
     (
         "signal, dBm",
-        "How well the node receives the leader: -40 dBm is very good, -85 dBm is very weak.",
+        "Signal strength of the leader at this node: -40 dBm is very good, -85 dBm very weak.",
         lambda b: b.leader_rssi,
     ),
-    ("lost, %", "How many of the node's frames did not reach this host.", _loss),
-    ("memory, KiB", "Free memory of the node.", lambda b: b.heap and b.heap // 1024),
-    ("flash, years", "How long the flash will last if the node writes as much as now.", _flash),
-    ("running for", "Time since the node started, h:mm:ss.", _up),
+    ("lost, %", "The share of the node's frames that did not reach this host.", _loss),
+    ("memory, KiB", "The node's free memory.", lambda b: b.heap and b.heap // 1024),
+    ("flash, years", "Estimated flash lifetime at the current write rate.", _flash),
+    ("uptime", "Time since the node started, h:mm:ss.", _up),
     (
         "app",
-        "The app on the node, or its error, or how much of the next app has arrived.",
+        "The node's app, its error, or the transfer progress of the next app.",
         _app,
     ),
 )
 
 
 def of_nodes(model: Model) -> list[Line]:
-    """A row for each fact, a column for each node."""
+    """Return the rows of the Nodes panel: one per entry of FACTS, with a column per node."""
     return [
         Line(name, tip, [_fact(model, model.nodes[n], tip, read) for n in model.node_ids()])
         for name, tip, read in FACTS
@@ -224,8 +235,10 @@ def _fact(model, node, tip, read) -> Cell:
 
 
 def of_stores(model: Model, now_ms: float) -> list[Line]:
-    """A row for each key, a column for each node. A value that differs from the newest store
-    has a sign and a colour."""
+    """Return the rows of the Store panel: one per key, with a column per node.
+
+    A value that differs from the most up-to-date store is marked by a symbol and a colour.
+    """
     newest = model.reference()
     keys = model.keys()
     if not keys:
@@ -258,8 +271,11 @@ def _held(model, node, key, newest, now_ms) -> Cell:
 
 
 def of_logs(model: Model) -> tuple[list[str], list[Line]]:
-    """(the indexes, a row for each node with the term of each entry). A background colour means
-    committed, brackets not yet committed, ✕ replaced by another entry, underlined on flash."""
+    """Return the Logs panel's column headers (log indexes) and rows (one per node).
+
+    A cell shows the entry's term: coloured if committed, in brackets if not yet committed, with ✕
+    if superseded by another entry, and underlined if it is on flash.
+    """
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
     first = max(1, min((max(log.first, 1) for log in logs), default=1), last - ENTRIES_MAX + 1)

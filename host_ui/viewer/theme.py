@@ -1,8 +1,8 @@
-"""The colours of the window, light and dark.
+"""The viewer's light and dark themes.
 
-Marks and terms use the palette of Okabe and Ito, which colour-blind people can distinguish. A
-colour never stands alone: there is always a shape or a text, too. Text has no palette colour, as
-most of them have too little contrast on white (less than 4.5 : 1).
+Marks and terms use the Okabe-Ito palette, which is colour-blind safe. Colour is never the only cue:
+there is always a shape or a text, too. Text does not use the palette, because most of its colours
+have too little contrast on white (below 4.5:1).
 """
 
 from types import SimpleNamespace
@@ -46,16 +46,16 @@ COLOURS = {
 
 
 class Theme(SimpleNamespace):
-    """Has a `name`, and each of COLOURS as #rrggbb."""
+    """A theme: a `name`, and one #rrggbb attribute for each entry of COLOURS."""
 
     def term(self, term: int) -> QColor:
-        """The background for a term: its colour, mixed with that of the panel."""
+        """Return the background colour for a Raft term, blended with the panel colour."""
         colour, ground = QColor(TERMS[term % len(TERMS)]), QColor(self.panel)
         parts = zip(colour.getRgb()[:3], ground.getRgb()[:3], strict=True)
         return QColor(*((a + 2 * b) // 3 for a, b in parts))
 
     def palette(self) -> QPalette:
-        """For the Fusion style."""
+        """Return the palette for Qt's Fusion style."""
         palette = QPalette(QColor(self.panel), QColor(self.window))
         role = QPalette.ColorRole
         for which, colour in (
@@ -75,7 +75,7 @@ class Theme(SimpleNamespace):
         return palette
 
     def style_sheet(self, points: float) -> str:
-        """The rest, which a palette cannot say. `points`: the size of letters."""
+        """Return the styles that a palette cannot express, for the font size `points`."""
         return f"""
             QToolTip {{ border: 1px solid {self.line}; padding: 4px; }}
             QMenuBar {{ background: transparent; }}
@@ -114,11 +114,11 @@ DARK, LIGHT = (
     Theme(name=name, **{colour: pair[at] for colour, pair in COLOURS.items()})
     for at, name in enumerate(("dark", "light"))
 )
-look = Theme(**vars(DARK))  # the theme of all windows now
+look = Theme(**vars(DARK))  # the active theme, shared by all windows
 
 
 def apply(theme: Theme) -> None:
-    """Use `theme` for all windows, with the current size of letters."""
+    """Apply `theme` to all windows, at the current font size."""
     vars(look).update(vars(theme))
     app = application()
     app.setPalette(look.palette())
@@ -126,8 +126,10 @@ def apply(theme: Theme) -> None:
 
 
 def plain(text: str) -> str:
-    """`text` for a label or a tooltip, never read as HTML. Else a text from a node could make Qt
-    load files."""
+    """Escape `text` so that a label or tooltip never interprets it as HTML.
+
+    Otherwise a string from a node could make Qt load files.
+    """
     # QtGui adds these two functions to Qt when it is imported, and the stubs do not know that.
     if not Qt.mightBeRichText(text):  # pyright: ignore[reportAttributeAccessIssue]
         return text
@@ -136,12 +138,12 @@ def plain(text: str) -> str:
 
 
 def show_tip(widget: QWidget, event: QMouseEvent, text: str) -> None:
-    """Show `text` as the tooltip of `widget`, at the mouse."""
+    """Show `text` as a tooltip of `widget` at the mouse position."""
     QToolTip.showText(event.globalPosition().toPoint(), plain(text), widget)
 
 
 def chosen(name: str = "") -> Theme:
-    """The theme called `name`; "": that of the system, or dark if it has none."""
+    """Return the theme `name`. For "", follow the system's colour scheme, defaulting to dark."""
     if not name:
         scheme = not_null(QGuiApplication.styleHints()).colorScheme()
         name = "light" if scheme == Qt.ColorScheme.Light else "dark"

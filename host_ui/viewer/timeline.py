@@ -1,4 +1,4 @@
-"""The timeline: a line for each node with its roles, and buttons to move in time."""
+"""The Timeline panel: one lane per node that shows its roles, and playback controls."""
 
 from collections.abc import Iterator
 
@@ -17,13 +17,15 @@ from raftnow.raft.names import ROLE_NAMES
 
 SPANS_S = (2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600)
 FOOT = 6  # px
-NEAR_PX = 5  # from an event to the mouse
-MARKED = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # {event with a dot: its colour}
+NEAR_PX = 5  # an event this close to the mouse appears in the tooltip
+MARKED = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # event kind -> colour of its dot
 
 
 class Lanes(QWidget):
-    """The roles of the nodes in the history of `player`. The mouse wheel, or the keys up and down,
-    show more or less time. The signal `moved(ms)` is sent when the user clicks a moment."""
+    """The nodes' roles over the history of `player`, one lane per node.
+
+    The mouse wheel and the Up and Down keys zoom. Emits `moved(ms)` when the user clicks a time.
+    """
 
     moved = pyqtSignal(object)
 
@@ -36,12 +38,12 @@ class Lanes(QWidget):
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
         self.setMinimumHeight(80)
         self.setAccessibleName("Timeline")
-        self.setAccessibleDescription("The panel Events shows the same as text")
+        self.setAccessibleDescription("The Events panel shows the same information as text")
 
     # Geometry.
 
     def _window(self) -> tuple[float, float]:
-        """The first and the last moment that can be seen, ms."""
+        """Return the visible time range (first, last) in ms."""
         player, history = self._player, self._player.history
         kept_ms = max(1, history.last_ms - history.first_ms)
         span_ms = min(SPANS_S[self._span] * 1000, kept_ms)
@@ -52,12 +54,12 @@ class Lanes(QWidget):
         return QFontMetricsF(self.font()).horizontalAdvance("♛ 223 ") + theme.MARGIN
 
     def x_of(self, ms: float) -> float:
-        """The position of a moment, px."""
+        """Return the x position of a time, in px."""
         first_ms, last_ms = self._window()
         return self._left() + (ms - first_ms) * self._space() / (last_ms - first_ms)
 
     def ms_at(self, x: float) -> int:
-        """The moment at `x` px."""
+        """Return the time at the position `x`, in ms."""
         first_ms, last_ms = self._window()
         return int(first_ms + (x - self._left()) * (last_ms - first_ms) / self._space())
 
@@ -65,12 +67,12 @@ class Lanes(QWidget):
         return max(1.0, self.width() - self._left() - theme.MARGIN)
 
     def _lane(self, position: int) -> tuple[float, float]:
-        """(top, height) of a lane, px."""
+        """Return (top, height) of a lane, in px."""
         high = (self.height() - FOOT) / max(1, len(self._roles.lanes))
         return position * high, min(high, 26.0)
 
     def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
-        """Yield (from ms, to ms, role, term) for the lane of a node."""
+        """Yield (start ms, end ms, role, term) for each visible segment of a node's lane."""
         lane, (first_ms, last_ms) = list(self._roles.lanes[node]), self._window()
         ends = [change[0] for change in lane[1:]] + [max(last_ms, lane[-1][0])]
         for (start_ms, role, term), end_ms in zip(lane, ends, strict=True):
@@ -146,7 +148,7 @@ class Lanes(QWidget):
             super().keyPressEvent(event)
 
     def zoom(self, steps: int) -> None:
-        """Show more time, or less if negative."""
+        """Zoom out by `steps`, or in if it is negative."""
         self._span = max(0, min(self._span + steps, len(SPANS_S) - 1))
         self.update()
 
@@ -157,7 +159,7 @@ class Lanes(QWidget):
         theme.show_tip(self, event, self.describe(event.position()))
 
     def describe(self, point: QPointF) -> str:
-        """The tooltip at `point`."""
+        """Return the tooltip for `point`."""
         at_ms, lines = self.ms_at(point.x()), []
         for position, node in enumerate(sorted(self._roles.lanes)):
             top, high = self._lane(position)
@@ -172,11 +174,11 @@ class Lanes(QWidget):
 def _described(role: int | None, term: int | None) -> str:
     if role == Roles.SILENT:
         return "silent"
-    return "role not known" if role is None else f"{ROLE_NAMES[role]} in term {term}"
+    return "role unknown" if role is None else f"{ROLE_NAMES[role]} in term {term}"
 
 
 class Timeline(QWidget):
-    """The lanes, and below them buttons for the most important `actions`."""
+    """The lanes, with buttons for the main playback `actions` below them."""
 
     BUTTONS = ("pause", "before", "next", "slower", "faster", "live")
 
@@ -199,7 +201,7 @@ class Timeline(QWidget):
         layout.addLayout(row)
 
     def refresh(self) -> None:
-        """Show the moment of the player."""
+        """Update the panel for the player's current time."""
         player, history = self._player, self._player.history
         of_day = clock_time(player.at_ms + history.wall_ms)
         self.moment.setText(f"{of_day}, {player.speed_text}")

@@ -1,7 +1,7 @@
-"""The topology view: the nodes in a circle, what is at their pins, and the frames between them.
+"""The topology view: the nodes on a circle, their peripherals, and the frames between them.
 
-It draws a host_ui.model.scene.Scene. If the cluster is split, each group has its own circle, with a
-dashed line between them.
+It renders a host_ui.model.scene.Scene. During a partition, each group has its own circle, and
+dashed lines separate the groups.
 """
 
 import math
@@ -31,34 +31,34 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.names import TYPE_NAMES
 
 NEAR_PX = 10
-SETTLES = 0.25  # of the way to its new position, a node moves in each repaint
-AS_TEXT = "The panels Nodes and Events show the same as text"
+SETTLES = 0.25  # fraction of the remaining distance that a node moves in each repaint
+AS_TEXT = "The Nodes and Events panels show the same information as text"
 HINT = "Right-click a node to kill it, split it off…"
 
 
 class TopologyView(QWidget):
-    """Draws the state in `model`. Call `show_moment` for each new repaint."""
+    """The widget that draws `model`. Call `show_moment` for each repaint."""
 
     picked = pyqtSignal(int)  # a node was clicked
-    menu_wanted = pyqtSignal(object)  # the menu of a node, at this position on the screen
+    menu_wanted = pyqtSignal(object)  # a node's context menu was requested at this screen position
     mark_picked = pyqtSignal(object)  # a Mark was clicked
-    touched = pyqtSignal(int, int, float)  # (node, pin, new value): the user changes a part
+    touched = pyqtSignal(int, int, float)  # (node, pin, value): the user operated a peripheral
 
     def __init__(self, model: Model):
         super().__init__()
         self._model = model
         self.moving = MovingMarks()
-        self._taken = 0  # how many marks of the model have started
+        self._taken = 0  # number of the model's marks that have been started
         self._now_ms = 0.0
-        self._points = {}  # node: its middle, px
+        self._points = {}  # node id -> centre, in px
         self._builder = SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
-        self._space = 0.0  # px, for the parts of one node
-        self.selected = None  # the chosen node
+        self._space = 0.0  # px available for one node's peripherals
+        self.selected = None  # id of the selected node
         self.hint = HINT
-        self.past: str | None = None  # if the shown moment is in the past: how long ago
-        self.painted = 0  # how many repaints were drawn
+        self.past: str | None = None  # the notice shown while the view is in the past
+        self.painted = 0  # number of repaints
         self.setMinimumSize(320, 240)
         self.setMouseTracking(True)
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
@@ -66,18 +66,18 @@ class TopologyView(QWidget):
         self.setAccessibleDescription(AS_TEXT)
 
     def select(self, node: int) -> None:
-        """Choose node `node`: the menu Node is about it."""
+        """Select `node` as the target of the Node menu."""
         self.selected = node
-        self.setAccessibleDescription(f"Node {node} is chosen. {AS_TEXT}")
+        self.setAccessibleDescription(f"Node {node} is selected. {AS_TEXT}")
 
     def show_moment(self, model: Model, now_ms: float, parts: dict | None = None) -> None:
-        """Draw `model` at the moment `now_ms`. `parts`: see SceneBuilder.show."""
+        """Draw `model` at the time `now_ms`. See SceneBuilder.show for `parts`."""
         self._now_ms = now_ms
         if model is not self._model:
             self._model = model
             self.moving.clear()
             self._taken = model.mark_count - len(model.marks)
-        # First, as marks only go to nodes of the same group.
+        # Build the scene first: marks only move within the sender's group.
         self.scene = self._builder.show(model, now_ms, parts)
         new = min(model.mark_count - self._taken, len(model.marks))
         self._taken = model.mark_count
@@ -89,23 +89,23 @@ class TopologyView(QWidget):
         self.update()
 
     def _hearers(self, node: int) -> list[int]:
-        """The nodes that may hear `node`."""
+        """Return the nodes that can receive frames from `node`."""
         return next((group for group in self.groups if node in group), self._model.node_ids())
 
     @property
     def groups(self) -> list[list[int]]:
-        """Nodes of different groups do not hear each other; empty: there is one group."""
+        """The groups of a network partition; empty if there is no partition."""
         return self.scene.groups
 
     def is_gone(self, node: NodeState) -> bool:
-        """True if `node` is silent, and so crossed out."""
+        """Return whether `node` is silent, and therefore drawn crossed out."""
         return self._builder.is_gone(node)
 
     # Geometry, px.
 
     @property
     def size_px(self) -> float:
-        """From the middle of a node to its edge."""
+        """The radius of a node."""
         space = min(self.width() / (1 + bool(self.groups)), self.height())
         return max(17.0, min(space / (5 + 1.1 * len(self._model.nodes)), self.height() / 13))
 
@@ -113,7 +113,7 @@ class TopologyView(QWidget):
         return QPointF(self.width() / 2, self.height() / 2)
 
     def _positions(self) -> dict[int, QPointF]:
-        """The position of each node."""
+        """Return the target position of each node."""
         groups = self.groups or [self._model.node_ids()]
         size, wide = self.size_px, self.width() / len(groups)
         # Space for the crown or the role, and for the title of a group.
@@ -134,14 +134,14 @@ class TopologyView(QWidget):
         return positions
 
     def node_at(self, point: QPointF) -> int | None:
-        """The node at `point`, or None."""
+        """Return the id of the node at `point`, or None."""
         reach = self.size_px + 4
         return next(
             (n for n, position in self._points.items() if near(point, position, reach)), None
         )
 
     def mark_at(self, point: QPointF):
-        """The frame at `point`, a `Mark`, or None."""
+        """Return the `Mark` at `point`, or None."""
         marks = [
             mark for mark, position, _ in self._moving_marks() if near(point, position, NEAR_PX)
         ]
@@ -185,7 +185,7 @@ class TopologyView(QWidget):
             self._text(painter, self.past, top, 1, look.warn, centred=True)
 
     def _text(self, painter, text, at, bigger, colour, centred=False, bold=False) -> float:
-        """Write a line of text below `at`, on a plain background. Returns its height."""
+        """Draw a line of text below `at` on an opaque background, and return its height."""
         font = self._font(bigger, bold)
         measure = QFontMetricsF(font)
         wide, high = measure.horizontalAdvance(text), measure.height()
@@ -236,8 +236,11 @@ class TopologyView(QWidget):
             self._text(painter, name, at + QPointF(10, 0), -1, look.dim)
 
     def _paint_node(self, painter, seen: SceneNode, point: QPointF) -> None:
-        """The shape shows the role: a square with a crown is the leader, a triangle asks for votes,
-        a crossed-out node is silent."""
+        """Draw a node, whose shape shows its role.
+
+        A square with a crown is the leader, a triangle is campaigning, and a crossed-out node is
+        silent.
+        """
         size, leads = self.size_px, seen.crowned
         painter.setPen(QPen(QColor(look.accent if leads else look.text), 3 if leads else 1.8))
         painter.setBrush(QColor(look.field))
@@ -277,8 +280,7 @@ class TopologyView(QWidget):
         self._parts.paint(painter, seen, below, self._space)
 
     def _paint_timer(self, painter, point, reach) -> None:
-        """Draw an arc for the time without a leader. When it is orange, the node may ask for
-        votes."""
+        """Draw an arc for the time since leader contact, orange once the node may campaign."""
         waits = self.scene.waits
         if waits is None:
             return
@@ -312,9 +314,9 @@ class TopologyView(QWidget):
             return
         node_id, mark = self.node_at(point), self.mark_at(point)
         if node_id is not None:
-            node = self._model.nodes.get(node_id)  # None: not heard yet
+            node = self._model.nodes.get(node_id)  # None: no frame received from it yet
             text = f"node {node_id}" + (f" runs {node.app}" if node and node.app else "")
-            text += "\nclick: choose it; right-click: open its menu"
+            text += "\nclick: select it; right-click: open its menu"
         elif mark is not None:
             text = describe(mark) + "\nclick: show its fields"
         else:
@@ -323,6 +325,6 @@ class TopologyView(QWidget):
 
 
 def describe(mark) -> str:
-    """A frame in words."""
-    target = member_name(mark.dst) if mark.dst else "all nodes (nobody knows which received it)"
+    """Return a one-line description of a frame."""
+    target = member_name(mark.dst) if mark.dst else "all nodes (receivers unknown)"
     return f"{TYPE_NAMES[mark.type]}: {member_name(mark.src)} → {target}, term {mark.term}"

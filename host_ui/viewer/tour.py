@@ -1,5 +1,7 @@
-"""A tour of a live cluster. Each step waits until something has really happened. No Qt, no
-clock."""
+"""A guided tour of a live cluster. Independent of Qt and of the clock.
+
+Each step completes only when its effect is observed in the cluster.
+"""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -7,15 +9,21 @@ from dataclasses import dataclass
 from raftnow.host_ui.model.model import ROLE, Model
 from raftnow.raft.message import FOLLOWER
 
-SETTLES_MS = 400  # after an election: several heartbeats
+SETTLES_MS = 400  # wait several heartbeats after an election
 Write = Callable[[int | None, int], None]
-NO_LEADER = "There is no leader yet. More than half of the nodes must be on and hear each other."
+NO_LEADER = "There is no leader yet. A majority of the nodes must be running and in radio range."
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """`text` says what to do. The step is done when `seen()` is true. With an `offer`, there is a
-    button with this label, which calls `do()`."""
+    """One step of the tour.
+
+    Attributes:
+        text: The instruction for the user.
+        seen: Returns whether the step is complete.
+        offer: The label of a button that performs the step, or "" for no button.
+        do: That button's handler.
+    """
 
     text: str
     seen: Callable[[], bool]
@@ -24,18 +32,25 @@ class Step:
 
 
 class Tour:
-    """Goes through STEPS. `model`: the state of the cluster.
+    """Runs through STEPS.
 
-    `write(node, value)` changes the store through a node (None: any). `faults` has inject("kill
-    3"), inject("start 3"), part(groups of nodes) and heal(); None: the user has to do it. `moral`
-    explains what has happened. `step` is None at the end.
+    Args:
+        model: The observed state of the cluster.
+        now_ms: The current time.
+        write: `write(node, value)` writes to the store through `node`, or any node if None.
+        faults: Provides inject("kill 3"), inject("start 3"), part(groups) and heal(). If None, the
+            user must cause the faults.
+
+    Attributes:
+        step: The current step, or None after the last one.
+        moral: The explanation of what happened, once the step is complete.
     """
 
     def __init__(self, model: Model, now_ms: float, write: Write, faults=None):
         self.model = model
         self.now_ms = now_ms
         self.title = ""
-        self.number = 0  # of the step, from 1 on
+        self.number = 0  # number of the current step, starting at 1
         self._write = write
         self._faults = faults
         self._dead = None  # the leader that the user has to kill
@@ -43,13 +58,13 @@ class Tour:
         self.next()
 
     def next(self) -> None:
-        """Go to the next step, also if this one is not done."""
+        """Advance to the next step, even if the current one is incomplete."""
         self.moral = ""
         self.is_done = False
         self.step = next((new for new in self._steps if isinstance(new, Step)), None)
 
     def tick(self, now_ms: float) -> bool:
-        """Check whether the step is done. True if there is a new text."""
+        """Check whether the step is complete, and return whether the text changed."""
         self.now_ms = now_ms
         if self.step is None or self.moral or not self.step.seen():
             return False
@@ -61,64 +76,63 @@ class Tour:
         return True
 
     def can_do(self) -> bool:
-        """True if there is a button that does the step."""
+        """Return whether to show the button that performs the step."""
         return bool(self.step and self.step.offer) and not (self.is_done or self.moral)
 
     def do(self) -> None:
-        """Do the step for the user."""
+        """Perform the step on the user's behalf."""
         assert self.step is not None and self.step.do is not None  # see can_do
         self.is_done = True
         self.step.do()
 
     def _generate_steps(self) -> Iterator[Step | str]:
-        """Yield each step and its moral. A text is made when its step begins."""
+        """Yield each step and then its explanation. Texts are built lazily from the current state."""
         for self.number, (self.title, step) in enumerate(STEPS.items(), 1):
-            if self.number > 1 and not self._is_led():
-                yield Step(NO_LEADER, self._is_led)
-            if self.number == 1 or self._is_led():
+            if self.number > 1 and not self._has_leader():
+                yield Step(NO_LEADER, self._has_leader)
+            if self.number == 1 or self._has_leader():
                 yield from step(self)
 
     def _offered(self, text, seen, offer, do):
-        """A step in which nodes are switched off or split. Only simulated nodes get the button,
-        which calls `do(faults)`."""
+        """Return a step that needs a fault. Only simulated nodes get a button for `do(faults)`."""
         if not self._faults:
             return Step(text, seen)
         return Step(text, seen, offer, lambda: do(self._faults))
 
     # Conditions.
 
-    def _is_led(self):
+    def _has_leader(self):
         return self.model.leader() is not None
 
     def _elected_ms(self):
         return max((event.at_ms for event in self.model.events if event.kind == ROLE), default=0)
 
     def _is_replaced(self, old, term):
-        """True if another node than `old`, the leader of `term`, has led for SETTLES_MS."""
+        """Return whether a successor of `old`, the leader of `term`, has led for SETTLES_MS."""
         is_new = self.model.leader() not in (None, old) and self.model.term > term
         return is_new and self.now_ms - self._elected_ms() > SETTLES_MS
 
-    def _speaks(self, old):
+    def _was_seen_since_election(self, old):
         return self.model.nodes[old].last_seen_ms > self._elected_ms()
 
-    def _has_all(self, node):
+    def _is_caught_up(self, node):
         return (node.applied_index or 0) >= (self.model.commit_index or 0)
 
     # The steps.
 
     def _a_leader_is_elected(self):
         yield Step(
-            "Each node waits for a leader, for a random time of 150 to 300 ms. The first node"
-            " that has waited long enough asks the others for their votes.",
-            self._is_led,
+            "Each node waits for a leader, with a random election timeout of 150 to 300 ms. The"
+            " first node to time out asks the others for their votes.",
+            self._has_leader,
         )
         yield (
             f"Node {self.model.leader()} got the votes of a majority. It has the crown now, and"
-            f" leads term {self.model.term}. As long as the other nodes hear its heartbeats, they"
-            " do not ask for votes."
+            f" leads term {self.model.term}. As long as the other nodes receive its heartbeats,"
+            " they do not start an election."
         )
 
-    def _a_change(self):
+    def _write_is_replicated(self):
         model, before = self.model, self.model.commit_index or 0
         yield Step(
             "Change the store: press W, type a key and a value, and press Enter.",
@@ -127,8 +141,8 @@ class Tour:
             lambda: self._write(model.leader(), 34),
         )
         yield (
-            f"Node {model.leader()} wrote the change to its log and sent it to all nodes. When a"
-            " majority had it on flash, it was committed. Then every node put it into its"
+            f"Node {model.leader()} appended the write to its log and replicated it. Once a"
+            " majority had it on flash, it was committed. Then every node applied it to its"
             " store."
         )
 
@@ -137,47 +151,48 @@ class Tour:
         self._dead = leader
         yield self._offered(
             f"Right-click node {leader} and choose Kill. Which node will lead next?",
-            lambda: self._is_replaced(leader, term) and not self._speaks(leader),
+            lambda: self._is_replaced(leader, term) and not self._was_seen_since_election(leader),
             f"Kill node {leader}",
             lambda faults: faults.inject(f"kill {leader}"),
         )
         yield (
-            f"The others no longer heard node {leader}. One of them asked for votes, and now node"
-            f" {self.model.leader()} leads term {self.model.term}. Only a node with all committed"
-            " changes can win, so no change is lost."
+            f"The heartbeats of node {leader} stopped. Another node started an election, and now"
+            f" node {self.model.leader()} leads term {self.model.term}. Only a node with all"
+            " committed entries can win, so no committed write is lost."
         )
 
-    def _it_comes_back(self):
+    def _old_leader_restarts(self):
         dead = None if self._dead is None else self.model.nodes.get(self._dead)
-        if dead is None or self._speaks(dead.node_id):
-            return  # the user has skipped the step before
+        if dead is None or self._was_seen_since_election(dead.node_id):
+            return  # the user skipped the previous step
         yield self._offered(
             "Right-click the dead node and choose Start again.",
-            lambda: not dead.silent and dead.role == FOLLOWER and self._has_all(dead),
+            lambda: not dead.silent and dead.role == FOLLOWER and self._is_caught_up(dead),
             f"Start node {dead.node_id}",
             lambda faults: faults.inject(f"start {dead.node_id}"),
         )
-        yield "It heard the new leader, follows it, and got all changes that it had missed."
+        yield "It now follows the new leader, and has caught up on the entries that it missed."
 
-    def _the_cluster_is_split(self):
+    def _network_is_partitioned(self):
         leader, term, nodes = self.model.leader(), self.model.term, self.model.node_ids()
         assert leader is not None  # see _generate_steps
         others = [node for node in nodes if node != leader]
-        # The leader gets so few nodes that the others are a majority. The first ids are voters.
+        # Keep the leader's side small enough that the other side is a majority. The lowest ids are
+        # voters.
         rest = len(others) - max(0, len(others) // 2 - 1)
         minority = [leader, *others[rest:]]
 
         def cut(faults):
-            """Also make a change that only the smaller side can get."""
+            """Partition the network, and send a write that only reaches the minority."""
             faults.part([minority, others[:rest]])
             self._write(leader, 99)
 
         yield self._offered(
             f"Right-click node {leader} and choose Split off. Do the same with one more node. Can"
-            f" node {leader} still commit a change?",
+            f" node {leader} still commit a write?",
             lambda: (
                 self._is_replaced(leader, term)
-                and self._speaks(leader)
+                and self._was_seen_since_election(leader)
                 and (self.model.nodes[leader].term or 0) < (self.model.term or 0)
             ),
             "Split the nodes",
@@ -187,39 +202,40 @@ class Tour:
         if self.is_done:
             few = "Nodes " + " and ".join(map(str, sorted(minority)))
         yield (
-            f"No. {few} are too few. The other side has a majority. It elected node"
-            f" {self.model.leader()}, and goes on. Two sides cannot both have a majority, so they"
-            " cannot both commit."
+            f"No. {few} are a minority. The other side has a majority: it elected node"
+            f" {self.model.leader()} and keeps working. Two sides cannot both have a majority, so"
+            " they cannot both commit."
         )
 
-    def _the_split_ends(self):
+    def _partition_heals(self):
         model = self.model
 
         def are_equal():
             received = [node for node in model.nodes.values() if not node.silent]
-            return self._is_led() and all(
-                node.term == model.term and (node.node_id == model.leader() or self._has_all(node))
+            return self._has_leader() and all(
+                node.term == model.term
+                and (node.node_id == model.leader() or self._is_caught_up(node))
                 for node in received
             )
 
         yield self._offered(
-            "Let all nodes hear each other again: press B.",
+            "Heal the partition: press B.",
             are_equal,
-            "End the split",
+            "Heal the partition",
             lambda faults: faults.heal(),
         )
         yield (
-            "The old leader heard the higher term and became a follower. The change that it could"
-            " not commit was deleted. All stores are the same again. You can go on with the"
-            " menu Lessons."
+            "The old leader saw the higher term and stepped down. Its uncommitted entry was"
+            " discarded. All stores are identical again. To learn more, open the Lessons"
+            " menu."
         )
 
 
 STEPS = {
     "A leader is elected": Tour._a_leader_is_elected,
-    "A change": Tour._a_change,
+    "A write is replicated": Tour._write_is_replicated,
     "The leader dies": Tour._the_leader_dies,
-    "It comes back": Tour._it_comes_back,
-    "The cluster is split": Tour._the_cluster_is_split,
-    "The nodes hear each other again": Tour._the_split_ends,
+    "The old leader restarts": Tour._old_leader_restarts,
+    "The network is partitioned": Tour._network_is_partitioned,
+    "The partition heals": Tour._partition_heals,
 }

@@ -1,4 +1,4 @@
-"""The strip of the tour: what happens, and what to do next."""
+"""The tour banner, which explains what happened and what to do next."""
 
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.viewer.banner import Banner
@@ -6,7 +6,7 @@ from raftnow.host_ui.viewer.tour import STEPS, Tour
 
 
 class TourBanner(Banner):
-    """Hidden until `begin`. `write`: see Tour."""
+    """The banner for a Tour, hidden until `begin` is called. See Tour for `write`."""
 
     def __init__(self, write):
         buttons = {"Do it": self._do, "Next": self._next, "End the tour": self.stop}
@@ -17,7 +17,7 @@ class TourBanner(Banner):
         self.offer.setObjectName("main")
 
     def begin(self, model: Model, now_ms: int, faults=None) -> None:
-        """Start the tour from its first step. `model` and `faults`: see Tour."""
+        """Start the tour from its first step. See Tour for `model` and `faults`."""
         self.tour = Tour(model, now_ms, self._write, faults)
         self.refresh(now_ms)
 
@@ -26,7 +26,7 @@ class TourBanner(Banner):
         self.show_text("")
 
     def refresh(self, now_ms: float) -> None:
-        """Show the text and the buttons of this moment."""
+        """Advance the tour, and update the text and the buttons."""
         tour = self.tour
         if tour is None:
             return

@@ -1,7 +1,7 @@
-"""The window: connects the cluster, the model and the panels.
+"""The main window, which connects the link, the model and the panels.
 
-One timer takes the frames that have arrived, and draws the moment that the player shows. Arriving
-frames never draw anything themselves, so many frames need no more drawing than few.
+A single timer processes the received frames and redraws the view. Receiving a frame never triggers
+drawing, so the drawing cost does not depend on the frame rate.
 """
 
 import os
@@ -69,33 +69,39 @@ from raftnow.host_ui.viewer.tour_banner import TourBanner
 
 FRAME_MS = 25
 TEXT_MS = 100  # texts and tables change less often than the topology view
-OPENING_MS = 1500  # no error message before that
-SLOW = 0.1  # slow motion: seconds of the nodes in one of ours
-READ_S = 0.008  # how long to read in a recording for each repaint
+OPENING_MS = 1500  # grace period before connection errors are shown
+SLOW = 0.1  # slow motion: simulated seconds per real second
+READ_S = 0.008  # time budget for loading a recording in each repaint
 SIZE = 1366, 820  # px, if the screen is large enough
-FRAME = 4, 48  # px for borders and title bar, as their real size is known too late
-KEY = 2  # the key in the store that the tour changes
+FRAME = 4, 48  # px allowed for borders and title bar, whose real size is only known later
+KEY = 2  # the store key that the tour writes
 FOLDER = "recordings"
 RECORDINGS = f"Recording (*{SUFFIX})"
 OWN_KEYS = (
     (QAbstractButton | QComboBox, {Qt.Key.Key_Space}),
     (QAbstractItemView, {Qt.Key.Key_Left, Qt.Key.Key_Right, Qt.Key.Key_Home, Qt.Key.Key_End}),
 )
-LETTERS_MIN, LETTERS_MAX, LETTERS_STEP = 80, 200, 10  # percent
+LETTERS_MIN, LETTERS_MAX, LETTERS_STEP = 80, 200, 10  # font size, in percent
 
 
 class Window(QMainWindow):
-    """Shows the live cluster of `link`, or without a link the History `replay`.
+    """The viewer's main window, for a live cluster or a replay.
 
-    `look`: None: light or dark as the system. `recordings`: the folder for recordings of alarms.
-    `preferences`: what a person chose before. `simulated`: a
-    host_ui.client.simulated.SimulationControl. `greets`: a first-time user gets the tour.
-    `perform(name)` plays a scenario and returns its History; None: there are no lessons. `load`
-    compiles an app that is dropped on the window (app_drop.AppDrop). `lesson`: the name
-    of the one in `replay`.
+    Args:
+        link: The connection to a live cluster, or None for a replay.
+        title: The window title.
+        look: The theme. None follows the preferences, or else the system.
+        replay: The history to show if there is no link.
+        recordings: The directory in which an alarm's recording is saved.
+        preferences: The user's saved preferences.
+        simulated: A host_ui.client.simulated.SimulationControl.
+        greets: Whether a first-time user gets the tour.
+        perform: `perform(name)` runs a scenario and returns its History. None disables lessons.
+        load: Compiles an app that is dropped on the window (see AppDrop).
+        lesson: The name of the lesson in `replay`, if it is one.
     """
 
-    others = []  # windows with lessons and recordings: without a reference, Qt would close them
+    others = []  # lesson and recording windows, referenced so that they are not destroyed
     closed = pyqtSignal()
 
     def __init__(
@@ -128,11 +134,11 @@ class Window(QMainWindow):
         self._perform = perform
         self._drop = None if link is None or load is None else AppDrop(link, load, self._show_text)
         self.setAcceptDrops(self._drop is not None)
-        self._is_read = replay is None  # True: the recording is read to its end
+        self._is_read = replay is None  # whether the recording is fully loaded
         self._opened_ms = self.now_ms()
         self._text_due_ms = 0
         general = QFontDatabase.SystemFont.GeneralFont
-        self._points = QFontDatabase.systemFont(general).pointSizeF()  # normal size of letters
+        self._points = QFontDatabase.systemFont(general).pointSizeF()  # default font size
         self.setWindowTitle(title)
         self._make_panels(lesson)
         self.rows = self._rows()
@@ -154,24 +160,24 @@ class Window(QMainWindow):
                 self.docks.pull_out("logs")
         if greets and not self.preferences.get("tour", False):
             self._tour()
-        self.topology.setFocus()  # so that single keys work until the user clicks a field
+        self.topology.setFocus()  # so that single-key shortcuts work until a field is clicked
         self._timer = QTimer(self)
         self._timer.timeout.connect(self._frame)
         self._timer.start(FRAME_MS)
 
     @property
     def model(self) -> Model:
-        """The state of the cluster at the shown moment."""
+        """The state of the cluster at the displayed time."""
         return self.player.model
 
     @property
     def _live(self) -> Live:
-        """The history, in a window that has a link."""
+        """The live history. Only valid in a window that has a link."""
         assert isinstance(self.history, Live)
         return self.history
 
     def now_ms(self) -> int:
-        """The time of the cluster, or for a recording, of this computer."""
+        """Return the link's time in ms, or the host's clock for a replay."""
         return clock_ms() if self.link is None else self.link.now_ms()
 
     # Panels, menus and layout.
@@ -197,7 +203,7 @@ class Window(QMainWindow):
             self.form = Form(self.link, self.history.model)
 
     def _rows(self) -> tuple[Row, ...]:
-        """All actions with a key or in a menu, without those for panels and lessons."""
+        """Return all menu and shortcut actions, except those for panels and lessons."""
         player, faults = self.player, self.faults
         return (
             Row("open", FILE, "&Open recording…", "Ctrl+O", self._open),
@@ -226,17 +232,17 @@ class Window(QMainWindow):
             Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.offered("stall")),
             Row("lead", NODE, "Make it leader", "L", lambda: faults.offered("lead")),
             Row("fault", NODE, "Other faults…", "O", faults.ask),
-            Row("press", "", "Press the button of the chosen node", "T", self._press),
-            Row("menu", "", "The menu of the chosen node", "Menu; Shift+F10", self._menu),
+            Row("press", "", "Press the selected node's button", "T", self._press),
+            Row("menu", "", "Open the selected node's menu", "Menu; Shift+F10", self._menu),
             Row("heal", "", "End all faults", "B", faults.heal),
             Row("write", "", "Change the store", "W", self._to_form),
             Row("tour", HELP, "&Tour", "F2", self._tour),
             Row("invariants", HELP, "Safety &invariants", "F3", self._explain),
-            Row("help", HELP, "&Keys and signs", "F1; ?", self._help),
+            Row("help", HELP, "&Keys and symbols", "F1; ?", self._help),
         )
 
     def _make_actions(self) -> None:
-        """Create the actions and menus. In a text field, a single letter is text, and not a key."""
+        """Create the actions and menus. Single-letter shortcuts do not apply in text fields."""
         self.actions_by_name, self.menus = {}, {title: Menu(title, self) for title in MENUS}
         for row in self.rows:
             action = self.actions_by_name[row.name] = QAction(row.text, self)
@@ -296,7 +302,7 @@ class Window(QMainWindow):
         below.addStretch(1)
         panels = {name: getattr(self, name) for name in ("nodes", "logs", "events", "frames")}
         panels |= {"store": stores, "timeline": self.timeline}
-        # A lesson always begins with the same panels.
+        # A lesson always starts with the same layout.
         is_lesson = isinstance(self.guide, LessonBanner)
         self.docks = Docks(self, panels, Preferences() if is_lesson else self.preferences)
         self.menus[VIEW].addSeparator()
@@ -318,7 +324,7 @@ class Window(QMainWindow):
         self.topology.mark_picked.connect(self._to_frame)
         if self.link is not None:
             self.topology.touched.connect(
-                lambda *how: self._simulated and self._simulated.set_input(*how)
+                lambda *args: self._simulated and self._simulated.set_input(*args)
             )
         self.nodes.chosen.connect(lambda _, column: self.select(self.model.node_ids()[column]))
         self.store.chosen.connect(self._to_cell)
@@ -329,17 +335,17 @@ class Window(QMainWindow):
     # Colours and sizes.
 
     def _other_theme(self) -> None:
-        """Switch between light and dark. The theme of the system is not saved as a choice."""
+        """Toggle light and dark. A choice that matches the system's theme is not saved."""
         theme.apply(theme.LIGHT if theme.look.name == "dark" else theme.DARK)
         is_usual = theme.look == theme.chosen()
         self.preferences.put("theme", "" if is_usual else theme.look.name)
 
     def follow_system(self) -> None:
-        """Use the new theme of the system, unless the user has chosen one."""
+        """Follow a change of the system's theme, unless the user has chosen a theme."""
         theme.apply(theme.chosen(self.preferences.get("theme", "")))
 
     def _scale(self, percent: int) -> None:
-        """Set the size of letters, in percent of the normal size."""
+        """Set the font size, in percent of the default."""
         self._percent = max(LETTERS_MIN, min(percent, LETTERS_MAX))
         self.preferences.put("letters", self._percent)
         font = QApplication.font()
@@ -348,7 +354,7 @@ class Window(QMainWindow):
         theme.apply(theme.look)
 
     def _resize(self, steps: int) -> None:
-        """Bigger letters, or smaller ones if negative."""
+        """Increase the font size by `steps`, or decrease it if negative."""
         self._scale(self._percent + steps * LETTERS_STEP)
 
     def _use_whole_screen(self, on: bool) -> None:
@@ -358,7 +364,7 @@ class Window(QMainWindow):
         self.preferences.put(name, on)
         setattr(self.topology.moving, name, on)
 
-    # Repeated work.
+    # Periodic work.
 
     def _frame(self) -> None:
         now_ms = self.now_ms()
@@ -369,15 +375,15 @@ class Window(QMainWindow):
         self.player.advance(now_ms)
         state = self.link.client.subscription.state if self.link and self.player.live else None
         self.topology.show_moment(self.player.model, self.player.at_ms, state and state.nodes)
-        if clock_ms() >= self._text_due_ms:  # also while the nodes' time stands still
+        if clock_ms() >= self._text_due_ms:  # host time, as simulated time may be stopped
             self._text_due_ms = clock_ms() + TEXT_MS
             self._show_texts(now_ms)
 
     def _take(self, link: Link, now_ms: int) -> None:
-        """Take what the link has heard, and do what is due."""
+        """Process what the link has received, and run the periodic tasks."""
         self._live.follow(link, now_ms)
         for command in link.client.finished():
-            if command.fault is None or command.state != DONE:  # an active fault has its own strip
+            if command.fault is None or command.state != DONE:  # active faults have a banner
                 text = f"{command.words}: {command.text}"
                 self._live.note(now_ms, command.node, text)
         if self._drop is not None:
@@ -392,7 +398,7 @@ class Window(QMainWindow):
         model, player = self.model, self.player
         ago_s = (self.history.last_ms - player.at_ms) / 1000
         is_past = player.follows and not player.live
-        self.topology.past = f"{ago_s:.1f} s ago. Press End to go back to now" if is_past else None
+        self.topology.past = f"{ago_s:.1f} s ago. Press End to return to now" if is_past else None
         self.actions_by_name["pause"].setText("&Pause" if player.playing else "&Play")
         self.state.setText(self._state(model))
         event = news(model, player.at_ms)
@@ -421,7 +427,7 @@ class Window(QMainWindow):
         self.docks.fit()
 
     def _state(self, model: Model) -> str:
-        """Who leads, and how many nodes are heard."""
+        """Return the headline: the leader, and the number of reachable nodes."""
         reachable = sum(not self.topology.is_gone(node) for node in model.nodes.values())
         leader = model.leader()
         who = "no leader" if leader is None else f"♛ node {leader} leads term {model.term}"
@@ -429,21 +435,21 @@ class Window(QMainWindow):
         speed = "" if not state or state.speed == 1 else "  ·  slow motion"
         if state and not state.speed:
             speed = "  ·  time is stopped"
-        return f"{who}  ·  {counted(reachable, len(model.nodes))} heard{speed}"
+        return f"{who}  ·  {counted(reachable, len(model.nodes))} reachable{speed}"
 
     def _line(self, event: Event) -> str:
         at = clock_time(event.at_ms + self.history.wall_ms)[:-4]
         return f"{at}  {KINDS[event.kind][0]} {event.text}"
 
-    # Actions of the user.
+    # User actions.
 
     def select(self, node: int | None) -> None:
-        """Choose node `node` for the menu Node."""
+        """Select `node` as the target of the Node menu."""
         if node is not None and node in self.model.nodes:
             self.topology.select(node)
 
     def _menu(self, where: QPoint | None = None) -> None:
-        """Open the menu for the chosen node."""
+        """Open the Node menu as a context menu."""
         if self.player.live:
             middle = self.topology.mapToGlobal(self.topology.rect().center())
             self.menus[NODE].popup(where or middle)
@@ -453,8 +459,7 @@ class Window(QMainWindow):
         self._show_time()
 
     def _run_nodes_at(self, speed: float) -> None:
-        """Set the speed of the simulated nodes' time. If it has this speed already, go back to
-        normal."""
+        """Toggle the speed of simulated time between `speed` and normal."""
         state = self.link and self.link.client.subscription.state
         if state is None or self._simulated is None:
             self.complain("Only simulated nodes can be slowed down or stopped.")
@@ -462,12 +467,12 @@ class Window(QMainWindow):
             self._simulated.run_at(1 if state.speed == speed else speed)
 
     def _press(self) -> None:
-        """Press the first button of the chosen node, or else of the leader."""
+        """Press the first button of the selected node, or else of the leader."""
         node = self.faults.node
         seen = None if node is None else self.topology.scene.nodes.get(node)
         buttons = [part["pin"] for part in seen.parts if part["kind"] == "button"] if seen else []
         if not buttons:
-            self.complain("This node has no button: choose another one.")
+            self.complain("This node has no button: select another node.")
         for value in (1, 0) if buttons else ():
             self.topology.touched.emit(node, buttons[0], value)
 
@@ -476,7 +481,7 @@ class Window(QMainWindow):
         self._show_time()
 
     def _show_time(self) -> None:
-        """Show the timeline when the user goes to the past. A recording shows it anyway."""
+        """Open the timeline when the user leaves the live view. A recording already shows it."""
         if self.player.follows and not self.player.live:
             self.docks.show("timeline")
 
@@ -485,7 +490,7 @@ class Window(QMainWindow):
         self.player.playing = False
 
     def _keep_alarm(self, now_ms: int) -> None:
-        """Save a recording of the first alarm, as the history forgets it after ten minutes."""
+        """Save a recording of the first alarm, because the history only covers ten minutes."""
         self._is_alarm_kept = True
         path = self.recordings / time.strftime("raftnow-%Y%m%d-%H%M%S-alarm" + SUFFIX)
         try:
@@ -523,10 +528,10 @@ class Window(QMainWindow):
 
     def complain(self, text: str) -> None:
         """Show an error message."""
-        self._tell("raftnow", theme.plain(text))
+        self._show_message("raftnow", theme.plain(text))
 
-    def _tell(self, title: str, text: str) -> None:
-        """Show a message. The window goes on behind it, as the nodes do."""
+    def _show_message(self, title: str, text: str) -> None:
+        """Show a non-modal message, so that the viewer keeps updating."""
         box = QMessageBox(self)
         box.setAttribute(Qt.WidgetAttribute.WA_DeleteOnClose)
         box.setWindowTitle(title)
@@ -535,7 +540,7 @@ class Window(QMainWindow):
         box.show()
 
     def _explain(self) -> None:
-        self._tell("Safety invariants", self.invariants.table())
+        self._show_message("Safety invariants", self.invariants.table())
 
     def _help(self) -> None:
         rows = [f"<td><b>{keys}</b> </td><td>{does} </td>" for keys, does in sheet(self.rows)]
@@ -543,17 +548,17 @@ class Window(QMainWindow):
         lines = "".join(f"<tr>{''.join(rows[at::half])}</tr>" for at in range(half))
         # Keep the message box from breaking lines.
         lines = lines.replace(" ", "&nbsp;").replace("++", "+&#8288;+")
-        self._tell("Keys and signs", f"<table cellpadding='1'>{lines}</table>{SIGNS}")
+        self._show_message("Keys and symbols", f"<table cellpadding='1'>{lines}</table>{SIGNS}")
 
     def _tour(self) -> None:
         assert isinstance(self.guide, TourBanner)  # in a lesson, the action is disabled
         self.preferences.put("tour", True)
         self.player.go_live()
         self.guide.begin(self.history.model, self.now_ms(), self._simulated and self.faults)
-        self.guide.next.setFocus()  # to go on with Space
+        self.guide.next.setFocus()  # so that Space advances the tour
 
     def _write(self, node: int | None, value: int) -> None:
-        """Set a value, for the tour."""
+        """Write `value` to the tour's key through `node`."""
         assert self.link is not None
         self.link.client.set(node, KEY, value, self.now_ms())
         self.link.flush()
@@ -571,7 +576,7 @@ class Window(QMainWindow):
         self.others.append(window)
         return window
 
-    # Clicks that lead to another panel.
+    # Navigation between panels.
 
     def _to_form(self) -> None:
         if self.form is not None and self.player.live:
@@ -601,11 +606,10 @@ class Window(QMainWindow):
         self.docks.show("timeline")
         self.select(event.node)
 
-    # Event handlers of Qt.
+    # Qt event handlers.
 
     def event(self, event: QEvent) -> bool:
-        """Space and arrow keys are for the button or table with the focus. Else they move in
-        time."""
+        """Let a focused button or table handle Space and arrow keys before the playback shortcuts."""
         if isinstance(event, QKeyEvent) and event.type() == QEvent.Type.ShortcutOverride:
             focus = self.focusWidget()
             if any(isinstance(focus, kind) and event.key() in own for kind, own in OWN_KEYS):
@@ -635,8 +639,8 @@ class Window(QMainWindow):
 
 
 SIGNS = (
-    "<p>Square with a crown: the leader. Circle: a follower. Triangle: asks for votes."
-    "<br>Crossed out: silent. The arc around a node shows how long it has heard no leader.</p>"
-    "<p>Each mark is one radio frame, in slow motion. A frame to all nodes fades on its way,"
-    "<br>because nobody knows which nodes received it.</p>"
+    "<p>Square with a crown: the leader. Circle: a follower. Triangle: requests votes."
+    "<br>Crossed out: silent. The arc around a node shows the time since leader contact.</p>"
+    "<p>Each mark is one radio frame, in slow motion. A broadcast fades before it arrives,"
+    "<br>because this host does not know which nodes received it.</p>"
 )

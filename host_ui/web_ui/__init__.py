@@ -1,12 +1,14 @@
-"""The web UI: one cluster in a browser. `presenter.py` makes its view states and takes its
-commands; the other files are what the browser loads.
+"""The web UI, which shows one cluster in a browser.
 
-    index.html, page.css   what there is
-    page.js                wires it
-    topology.js            the nodes, as host_ui.model.scene has them
-    wall.js                switches and numbers, for a tablet on the wall
-    links.js               an app in a link
-    source.js              where view states come from, and commands go: a worker, or a server
-    worker.js              the demo in the browser itself (tools.demo.browser_demo)
-    python.js              Python there, for tools/install, too
+`presenter.py` builds the view states and executes the commands. The browser loads the other files:
+
+    index.html, page.css   markup and styles
+    page.js                entry point: renders view states and sends commands
+    topology.js            the topology view, which renders a host_ui.model.scene.Scene
+    wall.js                a dashboard of switches and numbers for a wall-mounted tablet
+    links.js               encodes an app in a URL
+    compile.js             MicroPython's compiler, mpy-cross
+    source.js              the connection to the backend: a web worker or a server
+    worker.js              the in-browser demo (tools.demo.browser_demo)
+    python.js              loads Pyodide; also used by tools/install
 """

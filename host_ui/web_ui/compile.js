@@ -1,7 +1,7 @@
 // MicroPython's compiler, mpy-cross. It is downloaded on first use.
 
 const beside = (name) => new URL(`mpy-cross/${name}`, import.meta.url).href;
-const OFFLINE = "The compiler could not be downloaded: are you online? Then try again.";
+const OFFLINE = "The compiler could not be downloaded. Check your connection and try again.";
 
 const load = () =>
   new Promise((onload, onerror) =>
@@ -10,7 +10,7 @@ const load = () =>
     ),
   );
 
-/** [the .mpy file, or undefined; what the compiler said] of the module `name` with this `source`. */
+/** Compile `source` as the file `name`. Resolves to [.mpy bytes or undefined, compiler output]. */
 export async function compile(name, source, options) {
   try {
     if (!self.MpyCross) await load();

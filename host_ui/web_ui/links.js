@@ -1,12 +1,12 @@
-// A text in a link: behind the #, so that no server sees it.
+// Encodes text for a URL fragment, which browsers do not send to the server.
 
-/** `text` in letters that a link can hold. */
+/** Compress `text` and encode it as base64url. */
 export async function packed(text) {
   const bytes = await through(new CompressionStream("deflate-raw"), new TextEncoder().encode(text));
   return btoa(String.fromCharCode(...bytes)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
 
-/** The text that `packed` was given; a sentence, if the link is damaged. */
+/** Reverse `packed`. A corrupt link yields a Python comment that reports the problem. */
 export async function unpacked(letters) {
   try {
     const bytes = atob(letters.replaceAll("-", "+").replaceAll("_", "/"));

@@ -1,4 +1,4 @@
-// Wires the page: view states come from a source and are drawn, what a person does is sent there.
+// The entry point: renders the view states from a source, and sends user commands back to it.
 
 import { compile } from "./compile.js";
 import { packed, unpacked } from "./links.js";
@@ -10,20 +10,20 @@ const EVENTS_MAX = 200;
 const LINES_MAX = 200;
 const $ = (id) => document.getElementById(id);
 let source, ring, wall;
-let chosen = null; // the node that a person has chosen
-let viewState = null; // the last one
-let isHeld = false; // the moment, by a finger
+let chosen = null; // id of the selected node
+let viewState = null; // the latest view state
+let isHeld = false; // whether the user is dragging the time slider
 
 const sendCommand = (...words) => source.sendCommand(...words);
 
-// The beginning.
+// Startup.
 
 const facts = await (await fetch("source.json")).json();
-const asked = new URLSearchParams(location.hash.slice(1)); // by a link
+const asked = new URLSearchParams(location.hash.slice(1)); // parameters in the URL fragment
 if (facts.bytes) {
   $("size").textContent = `This loads ${(facts.bytes / 1e6).toFixed(1)} MB.`;
-  if (asked.has("app")) $("brought").textContent = "The link brought an app. You can read it before it runs.";
-  if (asked.has("lesson")) $("brought").textContent = "The link leads to a lesson.";
+  if (asked.has("app")) $("brought").textContent = "This link contains an app. You can read it before it runs.";
+  if (asked.has("lesson")) $("brought").textContent = "This link opens a lesson.";
   $("brought").hidden = !$("brought").textContent;
   $("begin").onclick = () => begin(Demo);
   $("start").hidden = false;
@@ -46,15 +46,15 @@ function begin(kind) {
   });
 }
 
-async function about(told) {
+async function about(info) {
   $("start").hidden = true;
   $("cluster").hidden = false;
-  document.title = told.name ? `${told.name} · raftnow` : "raftnow";
-  $("tabs").hidden = !told.examples;
+  document.title = info.name ? `${info.name} · raftnow` : "raftnow";
+  $("tabs").hidden = !info.examples;
   ring ??= new TopologyView($("ring"), sendCommand, choose);
-  wall ??= new Wall($("tiles"), $("choices"), sendCommand, told.name);
-  if (told.examples && !$("example").length) await teach(told);
-  turn();
+  wall ??= new Wall($("tiles"), $("choices"), sendCommand, info.name);
+  if (info.examples && !$("example").length) await teach(info);
+  showRoute();
 }
 
 // View states.
@@ -90,7 +90,7 @@ function event(ms, kind, text) {
   return make("li", { className: kind }, at, " ", text);
 }
 
-/** Put `lines` below the others, of which the oldest go, and keep the end in view. */
+/** Append `lines` to `list`, keeping at most `most`. Follow the end unless the user has scrolled up. */
 function log(list, lines, most) {
   if (!lines.length) return;
   const isAtEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 40;
@@ -99,7 +99,7 @@ function log(list, lines, most) {
   if (isAtEnd) list.scrollTop = list.scrollHeight;
 }
 
-/** Rebuild what is in `element` if it is about something else than before. */
+/** Rebuild the children of `element` if `about` has changed, and preserve the focus. */
 function renew(element, about, build) {
   const known = JSON.stringify(about);
   if (element.known === known) return;
@@ -121,7 +121,7 @@ function showChosen({ nodes, groups, time }) {
   renew($("chosen"), facts, () => {
     const heal = make("button", { textContent: "End all faults", onclick: () => sendCommand("fault", "heal") });
     const healing = groups.length && time.live ? [heal] : [];
-    const hint = nodes.some((node) => node.offers.length) ? "Choose a node: kill it, split it off…" : "";
+    const hint = nodes.some((node) => node.offers.length) ? "Select a node: kill it, split it off…" : "";
     if (!seen) return [make("span", { textContent: hint }), ...healing];
     const what = [`Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.complaint];
     const buttons = seen.offers.map(([textContent, words]) =>
@@ -175,7 +175,7 @@ $("change").onsubmit = (event) => {
   sendCommand("set", $("key").value, $("value").value);
 };
 
-// Apps and lessons: in this browser only. A real cluster takes none from a page.
+// Apps and lessons exist only in the in-browser demo. A real cluster accepts no app from the web UI.
 
 async function teach({ examples, lessons }) {
   const text = $("source");
@@ -196,11 +196,11 @@ async function teach({ examples, lessons }) {
     $("printed").replaceChildren();
     // The simulated nodes run CPython, which accepts more than a board does.
     const app = text.value;
-    const [mpy, said] = await compile("app.py", app, ["-O0", "-s", "app.py"]);
+    const [mpy, output] = await compile("app.py", app, ["-O0", "-s", "app.py"]);
     if (mpy) sendCommand("run", app);
     else {
-      const line = said.match(/, line \d+/)?.[0] ?? "";
-      $("printed").textContent = `app.py${line}: ${said.trim().split("\n").pop()}`;
+      const line = output.match(/, line \d+/)?.[0] ?? "";
+      $("printed").textContent = `app.py${line}: ${output.trim().split("\n").pop()}`;
     }
   };
   $("share").onclick = async () => {
@@ -221,7 +221,7 @@ async function teach({ examples, lessons }) {
   } else if (asked.has("lesson")) sendCommand("lesson", asked.get("lesson"));
 }
 
-/** A new line begins where the last one did: there are few spaces on a phone. */
+/** Auto-indent on Enter, because typing spaces is tedious on a phone. */
 function indent(event) {
   if (event.key !== "Enter") return;
   const text = event.target;
@@ -240,14 +240,14 @@ function showLesson(lesson) {
   $("yes").hidden = $("no").hidden = !lesson.asks;
   $("following").hidden = lesson.asks || !lesson.following;
   $("following").onclick = () => sendCommand("lesson", lesson.following);
-  if (isNew) $("yes").focus(); // on a phone, it is far away
+  if (isNew) $("yes").focus(); // on a phone, this scrolls the lesson into view
 }
 
 $("yes").onclick = () => sendCommand("guess", "Yes");
 $("no").onclick = () => sendCommand("guess", "No");
 $("leave").onclick = () => sendCommand("live");
 
-// What is seen of the page.
+// Tabs and routing.
 
 const tabs = [...document.querySelectorAll("[role=tab]")];
 
@@ -272,10 +272,10 @@ for (const tab of tabs) {
 }
 choosePanel("values");
 
-function turn() {
+function showRoute() {
   const isWall = location.hash === "#wall";
   document.body.classList.toggle("wall", isWall);
   $("wall").hidden = !isWall;
   $("topology").hidden = $("side").hidden = isWall;
 }
-window.onhashchange = turn;
+window.onhashchange = showRoute;

@@ -1,5 +1,4 @@
-"""What one page shows of a cluster, and the commands that it sends: both are plain data, for
-JSON."""
+"""The web UI's presenter. View states and commands are plain, JSON-serializable data."""
 
 from collections.abc import Callable, Sequence
 
@@ -14,13 +13,18 @@ from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.scene import GONE, RANGES, SceneBuilder, label_of, sign_of
 from raftnow.host_ui.model.timeline import History, Live
 
-EVENTS_MAX = 60  # that a page is told at once
+EVENTS_MAX = 60  # per view state
 MARKS_MAX = 60
 
 
 class Presenter:
-    """Shows the cluster behind `link`, of which `live` knows all that was heard. `perform(name)`
-    plays a lesson, and returns its History; None: there are none here."""
+    """Builds the view states for one browser page, and executes its commands.
+
+    Args:
+        link: The connection to the cluster.
+        live: The history of everything received over `link`.
+        perform: `perform(name)` runs a lesson and returns its History. None disables lessons.
+    """
 
     def __init__(self, link: Link, live: Live, perform: Callable[[str], History] | None = None):
         self._link = link
@@ -28,8 +32,8 @@ class Presenter:
         self._perform = perform
         self._simulated = SimulationControl(link)
         self._actions = NodeActions(live, link.client, self._simulated)
-        self._commands: list[Command] = []  # whose end this page has not been told
-        self._notices: list[tuple[str, str]] = []  # (kind, text) for the person there
+        self._commands: list[Command] = []  # commands whose result has not been reported yet
+        self._notices: list[tuple[str, str]] = []  # (kind, text) to show to the user
         self._lesson: Lesson | None = None
         self._watch(Player(live, live=True))
 
@@ -37,12 +41,12 @@ class Presenter:
         self._player = player
         self._builder = SceneBuilder()
         self._model = None  # the Model of the last view state
-        self._events = self._marks = 0  # how many of that Model's events and marks the page has
+        self._events = self._marks = 0  # number of that Model's events and marks already sent
 
     # View states.
 
     def view_state(self) -> dict:
-        """All that is to be seen now; of events and frames, those since the last view state."""
+        """Return the current view state. Events and marks are those since the previous call."""
         now_ms = self._link.now_ms()
         self._actions.tick(now_ms)
         player = self._player
@@ -73,11 +77,11 @@ class Presenter:
         }
 
     def _title(self, scene, diagnosis):
-        heard = sum(seen.shape != GONE for seen in scene.nodes.values())
-        if not heard:
-            return "No node is heard" if scene.nodes or diagnosis else "Looking for the nodes…"
+        reachable = sum(seen.shape != GONE for seen in scene.nodes.values())
+        if not reachable:
+            return "No node is reachable" if scene.nodes or diagnosis else "Looking for the nodes…"
         if scene.leader is None:
-            return "No node leads"
+            return "No leader"
         return "Node %d leads" % scene.leader
 
     def _node(self, seen, model, now_ms):
@@ -100,7 +104,7 @@ class Presenter:
         }
 
     def _keys(self, model):
-        """[key, value, the nodes that have another one] each, as texts."""
+        """Return [key, value, ids of the nodes whose value differs] for each key."""
         newest = model.reference()
         if newest is None:
             return []
@@ -136,7 +140,7 @@ class Presenter:
         }
 
     def _news(self):
-        """What has become of what was asked here."""
+        """Return and clear the pending notices, including the results of finished commands."""
         for command in [command for command in self._commands if command.finished]:
             self._commands.remove(command)
             kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
@@ -147,45 +151,48 @@ class Presenter:
     # Commands.
 
     def execute(self, command: Sequence) -> None:
-        """Do what a person wants: the name of one of the functions below, and its arguments. What
-        cannot be is said in the next view state."""
-        name, *how = command
+        """Execute a user command. Errors are reported as notices in the next view state.
+
+        Args:
+            command: The name of a `do_*` method without its prefix, followed by its arguments.
+        """
+        name, *args = command
         try:
-            getattr(self, "do_" + name)(*how)
+            getattr(self, "do_" + name)(*args)
             self._link.flush()
         except (FaultError, ValueError) as error:
             self._notices.append(("bad", str(error)))
 
     def do_set(self, typed_key: str, value: str) -> None:
-        """Both as a person types them."""
+        """Set a key. Both arguments are parsed as user input."""
         key, newest = read_key(typed_key), self._live.model.reference()
         values = read_values("set", newest and newest[1].get(key), value)
         command = self._link.client.ask("set", None, key, values, self._link.now_ms())
         self._commands.append(command)
 
     def do_fault(self, words: str) -> None:
-        """As on the command line: "kill 3". Real boards have better things to do."""
+        """Inject a fault in command line syntax, such as "kill 3". Only for simulated nodes."""
         if not self._simulated:
-            raise FaultError("only simulated nodes can be killed, or split up, from here")
+            raise FaultError("the web UI can only inject faults into simulated nodes")
         self._actions.do(parse(words), self._link.now_ms())
 
     def do_set_input(self, node: int, pin: int, value: float) -> None:
-        """Have a button of a simulated node be pressed (1) or not (0), or a slider be there."""
+        """Set an input of a simulated node: a button (1 pressed, 0 released) or a slider."""
         self._simulated.set_input(node, pin, value)
 
     def do_go(self, at_ms: float) -> None:
-        """Show that moment of what is kept."""
+        """Seek to `at_ms`, measured from the start of the retained history."""
         self._player.go(at_ms + self._player.history.first_ms)
 
     def do_toggle(self) -> None:
-        """Pause the view, or let it go on."""
+        """Pause or resume playback."""
         self._player.toggle()
 
     def do_speed(self, steps: int) -> None:
         self._player.change_speed(steps)
 
     def do_live(self) -> None:
-        """To the present of the cluster."""
+        """Leave any lesson and return to the live view."""
         self._lesson = None
         self._watch(Player(self._live, live=True))
 

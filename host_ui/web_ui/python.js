@@ -1,24 +1,24 @@
-// Python in this browser: Pyodide, our modules, and AES, which they need (tools/demo/browser_aes.py).
+// Loads Python in the browser: Pyodide, our modules, and their AES backend (tools/demo/browser_aes.py).
 
 import { cbc, ecb } from "./noble/aes.js";
 import { loadPyodide } from "./pyodide/pyodide.mjs";
 
-const WHOLE = { disablePadding: true };
+const NO_PADDING = { disablePadding: true };
 const beside = (name) => new URL(name, import.meta.url).href;
 
-/** Pyodide with the modules of these `archives`. `told(bytes)`: how much has come. Fails without a network. */
-export async function begin(archives, told) {
+/** Load Pyodide and the modules in `archives`, calling `onProgress(bytes loaded)`. Rejects if a download fails. */
+export async function begin(archives, onProgress) {
   const get = self.fetch;
   try {
-    return await load(archives, told, get);
+    return await load(archives, onProgress, get);
   } finally {
     self.fetch = get;
   }
 }
 
-async function load(archives, told, get) {
+async function load(archives, onProgress, get) {
   let loaded = 0;
-  // What is big lies there packed, as few servers do that.
+  // The large files are stored gzipped, because few servers compress them.
   self.fetch = async (address) => {
     const type = { wasm: "application/wasm", mjs: "text/javascript" }[String(address).split(".").pop()];
     const response = await get(type ? `${address}.packed` : address);
@@ -26,7 +26,7 @@ async function load(archives, told, get) {
     const count = new TransformStream({
       transform(chunk, out) {
         loaded += chunk.length;
-        told(loaded);
+        onProgress(loaded);
         out.enqueue(chunk);
       },
     });
@@ -34,12 +34,12 @@ async function load(archives, told, get) {
     if (!type) return new Response(body);
     return new Response(body.pipeThrough(new DecompressionStream("gzip")), { headers: { "Content-Type": type } });
   };
-  const whole = async (name) => (await fetch(name)).arrayBuffer();
-  const [inside, ...sources] = await Promise.all([beside("pyodide/pyodide.asm.mjs"), ...archives].map(whole));
+  const download = async (name) => (await fetch(name)).arrayBuffer();
+  const [inside, ...sources] = await Promise.all([beside("pyodide/pyodide.asm.mjs"), ...archives].map(download));
   const { default: createPyodideModule } = await import(URL.createObjectURL(new Blob([inside], { type: "text/javascript" })));
   const python = await loadPyodide({ createPyodideModule });
   python.registerJsModule("noble_aes", {
-    turn: (way, key, start, data) => (start ? cbc(key, start, WHOLE) : ecb(key, WHOLE))[way](data),
+    turn: (direction, key, iv, data) => (iv ? cbc(key, iv, NO_PADDING) : ecb(key, NO_PADDING))[direction](data),
   });
   for (const source of sources) python.unpackArchive(source, "zip");
   python.runPython(`

@@ -1,14 +1,15 @@
-// Where view states come from, and commands go. Both kinds call
-//   listener.about(facts), listener.viewState(viewState)   what host_ui/web_ui/presenter.py makes
-//   listener.loaded(bytes)                         as long as it is on its way
-//   listener.gone(why)                             nothing comes any more; it goes on by itself if it can
-// and have sendCommand(name, ...how), which is done to the cluster.
+// The backends, which produce view states and execute commands. Both classes call
+//   listener.about(facts)          with static information, on connecting
+//   listener.viewState(viewState)  with each view state from host_ui/web_ui/presenter.py
+//   listener.loaded(bytes)         with the download progress
+//   listener.gone(why)             when the backend is lost; it recovers automatically if it can
+// and both provide sendCommand(name, ...args).
 
 const SILENT_MS = 2500;
 const AGAIN_MS = 1000;
-const STUCK_S = 20; // on a slow phone, the scenario of a lesson takes long, too
+const STUCK_S = 20; // generous, because a lesson's scenario takes long on a slow phone
 
-/** The nodes live in this browser. */
+/** Simulated nodes that run in a web worker. */
 export class Demo {
   constructor(listener) {
     this.listener = listener;
@@ -29,18 +30,18 @@ export class Demo {
     };
   }
 
-  /** For the next view state. Only seconds in which this page is visible and runs count: in a hidden
-   * or frozen tab, and while the computer sleeps, the worker stands still through no fault of the app. */
+  /** Reset the watchdog for the next view state. It only counts seconds in which the page is visible and
+   * running: a hidden or frozen tab, or a sleeping computer, also stalls the worker. */
   wait(seconds = 0) {
     clearTimeout(this.silence);
     if (seconds >= STUCK_S) this.renew();
     else this.silence = setTimeout(() => this.wait(document.hidden ? 0 : seconds + 1), 1000);
   }
 
-  /** An app can keep Python from everything else: then only a new one helps. */
+  /** Replace the worker, which is the only way to stop an app that blocks the interpreter. */
   renew() {
     this.worker.terminate();
-    this.listener.gone("Your app blocked this page. The nodes start again.");
+    this.listener.gone("Your app blocked this page. The nodes are restarting.");
     this.begin();
   }
 
@@ -49,7 +50,7 @@ export class Demo {
   }
 }
 
-/** A cluster behind `raftnow web`. */
+/** A cluster served by `raftnow web`, over a WebSocket. */
 export class Cluster {
   constructor(listener) {
     this.listener = listener;
@@ -68,7 +69,7 @@ export class Cluster {
     this.socket.onclose = ({ reason }) => this.lose(reason);
   }
 
-  /** For the next view state, but not for long. */
+  /** Reset the timeout for the next view state. */
   wait() {
     clearTimeout(this.silence);
     this.silence = setTimeout(() => this.lose(), SILENT_MS);
@@ -78,7 +79,7 @@ export class Cluster {
     clearTimeout(this.silence);
     this.socket.onclose = this.socket.onmessage = null;
     this.socket.close();
-    this.listener.gone(reason || "The computer where raftnow runs does not answer. This page goes on looking for it.");
+    this.listener.gone(reason || "The computer that runs raftnow does not answer. Reconnecting…");
     setTimeout(() => this.begin(), AGAIN_MS);
   }
 

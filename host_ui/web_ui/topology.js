@@ -1,10 +1,10 @@
-// The nodes on a ring, what is at their pins, and the frames between them. A cluster that is cut in
-// two stands in two halves, with a wall between them.
+// The topology view: the nodes on a ring, their peripherals, and the frames between them. During a
+// partition, each group has its own ring, and a dashed line separates the groups.
 
-const FLIGHT_MS = 450; // a frame is on the air for about a millisecond
-const WORD_PX = 56; // smaller nodes have no space for a word: their shape says it
+const FLIGHT_MS = 450; // animation time; a real transmission takes about a millisecond
+const WORD_PX = 56; // smaller nodes have no space for a role label, and rely on their shape
 const SVG = "http://www.w3.org/2000/svg";
-// From -1 to 1. Each says all without its colour.
+// Coordinates range from about -1 to 1. Shapes must be distinguishable without colour.
 const SHAPES = {
   square: "M-.85-.85H.85V.85H-.85Z",
   circle: "M-1 0A1 1 0 0 0 1 0 1 1 0 0 0-1 0Z",
@@ -23,14 +23,14 @@ const SIGNS = {
 };
 const still = matchMedia("(prefers-reduced-motion: reduce)");
 
-/** An element of HTML. */
+/** Create an HTML element with the properties `facts` and the children `inside`. */
 export function make(name, facts = {}, ...inside) {
   const element = Object.assign(document.createElement(name), facts);
   element.append(...inside);
   return element;
 }
 
-/** Change what has changed: view states come often. */
+/** Assign only the properties that have changed, because view states arrive frequently. */
 export function set(element, facts) {
   for (const [name, value] of Object.entries(facts)) {
     if (element[name] !== value) element[name] = value;
@@ -43,12 +43,12 @@ function draw(name, facts) {
   return element;
 }
 
-/** A frame, as the topology view and its legend show it. */
+/** Create the symbol for a kind of frame, for the animation and the legend. */
 function mark(sign) {
   return draw("path", { d: SIGNS[sign], class: `mark ${sign.replace(" ", "-")}` });
 }
 
-/** Draws into `root`; `sendCommand` as a source has it; `choose(id)`: a person has chosen that node. */
+/** Draws into `root`. `sendCommand` is the source's; `choose(id)` is called when a node is clicked. */
 export class TopologyView {
   constructor(root, sendCommand, choose) {
     this.root = root;
@@ -66,7 +66,7 @@ export class TopologyView {
     this.flying = 0;
   }
 
-  /** Draw the nodes of a `viewState`; `chosen`: the node that a person has chosen. */
+  /** Draw the nodes of `viewState`. `chosen` is the id of the selected node. */
   show(viewState, chosen) {
     const { nodes, groups, marks, time } = viewState;
     for (const [id, node] of this.nodes) {
@@ -88,14 +88,14 @@ export class TopologyView {
     if (!this.nodes.has(seen.node_id)) {
       const node = new NodeView(seen.node_id, this.sendCommand, this.choose);
       this.nodes.set(seen.node_id, node);
-      // In their order, for whoever goes through them with a key.
+      // Keep the elements sorted by id, which is the tab order.
       const next = [...this.nodes.keys()].filter((id) => id > seen.node_id).sort((a, b) => a - b)[0];
       this.root.insertBefore(node.root, next ? this.nodes.get(next).root : null);
     }
     return this.nodes.get(seen.node_id);
   }
 
-  /** Work out where each node belongs. */
+  /** Compute the position of each node. */
   arrange(groups) {
     const { clientWidth: width, clientHeight: height } = this.root;
     const known = JSON.stringify([groups, width, height]);
@@ -130,7 +130,7 @@ export class TopologyView {
     }
   }
 
-  /** A frame on its way. One for all fades before it is there: who received it is not known. */
+  /** Animate a frame. A broadcast fades before it arrives, because its receivers are unknown. */
   fly(sign, from, to, lasts, isForAll) {
     if (this.flying > 150 || document.hidden) return;
     const start = this.positions.get(from) ?? this.middle;
@@ -208,7 +208,7 @@ class NodeView {
   }
 }
 
-// What can be at a pin: each makes its element, and shows what it is like now.
+// The peripherals. Each factory returns its `root` element, and `show(part)` to update it.
 const PARTS = {
   lamp() {
     const light = make("i", { className: "lamp" });
@@ -241,27 +241,27 @@ const PARTS = {
     };
   },
 
-  button(part, turn, id) {
+  button(part, setInput, id) {
     const root = make("button", { className: "push", ariaLabel: `Button of node ${id}, pin ${part.pin}` });
     const press = (event) => {
       if (event.repeat || (event.key && event.key !== " " && event.key !== "Enter")) return;
       if (event.pointerId !== undefined) root.setPointerCapture(event.pointerId);
-      turn(1);
+      setInput(1);
     };
-    const release = () => turn(0);
+    const release = () => setInput(0);
     Object.assign(root, { onpointerdown: press, onpointerup: release, onpointercancel: release });
     Object.assign(root, { onkeydown: press, onkeyup: release, oncontextmenu: () => false });
     return { root, show: ({ value }) => root.classList.toggle("down", value > 0) };
   },
 
-  slider(part, turn, id) {
+  slider(part, setInput, id) {
     const [min, max] = part.range;
     const what = part.kind === "slider" ? "Knob" : "Temperature";
     const ariaLabel = `${what} of node ${id}, pin ${part.pin}`;
     const slider = make("input", { type: "range", min, max, step: "any", ariaLabel });
     const meter = make("meter", { min, max, ariaLabel });
     const label = make("small");
-    slider.oninput = () => turn(slider.valueAsNumber);
+    slider.oninput = () => setInput(slider.valueAsNumber);
     return {
       root: make("span", {}, meter, label),
       knob: make("label", {}, what, slider),

@@ -1,13 +1,13 @@
-// Switches, numbers and texts for a tablet on the wall. Which are there, and what they are called, this
-// browser remembers.
+// A dashboard of switches, numbers and strings for a wall-mounted tablet. The selection of tiles and
+// their labels are kept in the browser's local storage.
 
 import { make, set } from "./topology.js";
 
 const KINDS = ["switch", "number", "text"];
 const ON_OFF = { 1: "0", 0: "1", on: "off", off: "on" };
-const SAID_MS = 4000;
+const NOTICE_MS = 4000;
 
-/** `tiles`, `choices`: elements; `sendCommand` as a source has it; `name`: of the cluster. */
+/** `tiles` and `choices` are container elements, `sendCommand` is the source's, `name` is the cluster's. */
 export class Wall {
   constructor(tiles, choices, sendCommand, name) {
     Object.assign(this, { tiles, choices, sendCommand });
@@ -17,7 +17,7 @@ export class Wall {
     this.known = "";
   }
 
-  /** `keys`: of a view state. */
+  /** Update the tiles from the `keys` of a view state. */
   show(keys) {
     const names = keys.map(([key]) => key).join("\n");
     if (names !== this.known) {
@@ -28,15 +28,15 @@ export class Wall {
     for (const [key, value] of keys) this.shown.get(key)?.(value);
   }
 
-  /** What became of the last change. */
+  /** Show the result of a write, unless it succeeded. */
   showNotice(kind, text) {
-    if (kind === "good") return; // one sees it
-    const said = make("p", { className: `said ${kind}`, role: "alert", textContent: text });
-    this.tiles.append(said);
-    setTimeout(() => said.remove(), SAID_MS);
+    if (kind === "good") return; // the tile already shows the new value
+    const notice = make("p", { className: `said ${kind}`, role: "alert", textContent: text });
+    this.tiles.append(notice);
+    setTimeout(() => notice.remove(), NOTICE_MS);
   }
 
-  /** The list in which a person chooses and names. */
+  /** Build the list in which the user selects and labels tiles. */
   offer(keys) {
     const rows = keys.map(([key, value]) => {
       const now = this.chosen[key];
@@ -62,9 +62,9 @@ export class Wall {
 
   build(keys) {
     this.shown.clear();
-    const there = keys.filter(([key]) => key in this.chosen);
-    // Until somebody has chosen, all that there is.
-    const seen = (there.length ? there : keys).map(([key, value]) => {
+    const selected = keys.filter(([key]) => key in this.chosen);
+    // Without a selection, show all keys.
+    const seen = (selected.length ? selected : keys).map(([key, value]) => {
       const { kind = usual(value), name = "" } = this.chosen[key] ?? {};
       const [tile, show] = TILES[kind](name || key, (wanted) => this.sendCommand("set", key, wanted));
       this.shown.set(key, show);
@@ -80,7 +80,7 @@ function usual(value) {
   return /^-?\d+$/.test(value) ? "number" : "text";
 }
 
-// Each makes a tile, and what shows a value there.
+// Each factory returns [tile element, function that displays a value].
 const TILES = {
   switch(name, change) {
     const tile = make("button", { className: "tile", role: "switch" }, make("span", {}, name), make("i"));

@@ -1,4 +1,4 @@
-// The demo in the browser itself: Python, and in it tools/demo/browser_demo.py, in a thread of its own.
+// The web worker of the in-browser demo: runs tools/demo/browser_demo.py in Pyodide.
 
 import { begin } from "./python.js";
 

@@ -1,7 +1,7 @@
-"""The page *Install*: it does what `raftnow flash` does, in a browser and with the same code.
+"""The web installer, which runs the code of `raftnow flash` in a browser.
 
-index.html    what a person sees
-install.js    wires it: starts Python, and lets the person choose a port
-browser.py    what the page asks for: a cluster file, a board
+index.html    the markup
+install.js    entry point: starts Python, and lets the user select a serial port
+browser.py    the page's operations: create or open a cluster file, flash a board
 webserial.py  pyserial over Web Serial, for esptool and mpremote
 """

@@ -1,6 +1,6 @@
-"""`raftnow flash` for the page *Install*, one board at a time.
+"""`raftnow flash` for the web installer, one board at a time.
 
-The cluster file is only in the memory of the page, until the person saves it.
+The cluster file exists only in the page's memory until the user saves it.
 """
 
 import contextlib
@@ -8,7 +8,7 @@ import json
 import shutil
 from pathlib import Path
 
-import page  # a module of JavaScript: install.js
+import page  # a JavaScript module, registered by install.js
 from pyodide.ffi import run_sync, to_js
 
 from raftnow.firmware.config import Config, ConfigError
@@ -22,27 +22,27 @@ FILE, APP_FILE = Path("cluster.toml"), Path("app.py")
 
 
 class BrowserFlasher(flash.Flasher):
-    """Takes the images from the web server of the page."""
+    """A Flasher that downloads its firmware images from the page's web server."""
 
     def ours(self, kind):
-        return _fetched("raftnow", kind)
+        return _download_image("raftnow", kind)
 
     def official(self, kind):
-        return _fetched("official", kind)
+        return _download_image("official", kind)
 
 
-def _fetched(start, kind):
+def _download_image(start, kind):
     name = firmware.file_name("images/" + start, kind)
     data = run_sync(page.load(name))
     if not data:
-        raise BoardError("%s did not come: are you online? Then try again" % name)
+        raise BoardError("cannot download %s: check your connection and try again" % name)
     return images.Image(kind, data.to_bytes(), name)
 
 
 class BrowserReporter:
-    """Shows on the page what tools.boards.reporter.ConsoleReporter shows in a terminal."""
+    """The web installer's counterpart of tools.boards.reporter.ConsoleReporter."""
 
-    last = ""  # the last text
+    last = ""  # the most recent message
 
     def info(self, port, text):
         self.last = text
@@ -57,47 +57,55 @@ class BrowserReporter:
 
 
 def compiled(name, source, level):
-    """As tools.build.compiled, with the compiler in the page."""
-    mpy, said = run_sync(page.compile(name, source.decode(), to_js([level, "-s", name])))
+    """Replace tools.build.compiled, using the page's mpy-cross."""
+    mpy, output = run_sync(page.compile(name, source.decode(), to_js([level, "-s", name])))
     if not mpy:
-        raise ValueError(said)
+        raise ValueError(output)
     return mpy.to_bytes()
 
 
 class Installer:
-    """What the page can do. All methods return JSON: the cluster as the page shows it, and an
-    `error`, a sentence for people, or ""."""
+    """The operations that the page calls.
+
+    Each method returns a JSON object with the state of the cluster and `error`, a message for the
+    user or "" on success.
+    """
 
     def __init__(self):
         build.compiled = compiled
 
     def begin(self, name):
-        """Make a new cluster."""
-        return _told(lambda: _keep(flash.new_cluster(name)))
+        """Create a cluster called `name`."""
+        return _run_and_report(lambda: _validate_and_save(flash.new_cluster(name)))
 
     def open(self, text):
         """Open a cluster file with this text."""
         FILE.write_text(text)
-        return _told(lambda: ClusterConfig.load(FILE))
+        return _run_and_report(lambda: ClusterConfig.load(FILE))
 
     def install(self, role, gateway, source):
-        """Add the board at the port to the cluster. `gateway`: that table of the cluster file as
-        JSON; `source`: its source, "" for none."""
+        """Flash the board at the selected port, and add it to the cluster.
+
+        Args:
+            role: "node" or "collector".
+            gateway: The cluster file's [gateway] table, as JSON.
+            source: The app's source code, or "" for no app.
+        """
 
         def run():
             cluster = ClusterConfig.load(FILE)
             cluster.gateway = json.loads(gateway)
-            _keep(cluster)
+            _validate_and_save(cluster)
             APP_FILE.write_text(source)
             app = APP_FILE if source.strip() else None
             reporter = BrowserReporter()
             if not BrowserFlasher(FILE, reporter, None, role, app).run([Port(webserial.NAME)]):
                 raise BoardError(reporter.last)
 
-        return _told(run)
+        return _run_and_report(run)
 
 
-def _keep(cluster):
+def _validate_and_save(cluster):
     try:
         Config(cluster.node_config(1))
     except ConfigError as error:
@@ -105,17 +113,17 @@ def _keep(cluster):
     cluster.save(FILE)
 
 
-def _told(do):
-    told = {"error": ""}
+def _run_and_report(do):
+    result = {"error": ""}
     try:
         do()
     except (BoardError, ClusterError, webserial.Stopped) as error:
-        told["error"] = str(error)
+        result["error"] = str(error)
     with contextlib.suppress(ClusterError):
         cluster = ClusterConfig.load(FILE)
         boards = [vars(board) for board in cluster.boards]
-        told |= {"name": cluster.name, "gateway": cluster.gateway, "boards": boards}
-        told["file"] = FILE.read_text()
+        result |= {"name": cluster.name, "gateway": cluster.gateway, "boards": boards}
+        result["file"] = FILE.read_text()
     if Path(flash.SAVED).exists():
-        told["saved"] = shutil.make_archive(flash.SAVED, "zip", flash.SAVED)
-    return json.dumps(told)
+        result["saved"] = shutil.make_archive(flash.SAVED, "zip", flash.SAVED)
+    return json.dumps(result)

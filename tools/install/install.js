@@ -1,32 +1,32 @@
-// The page *Install*: the person chooses a cluster and a port, Python does the rest (browser.py).
+// The web installer: the user selects a cluster and a port, and Python does the rest (browser.py).
 
 import { begin } from "../try/python.js";
 import { make, set } from "../try/topology.js";
 import { compile } from "../try/compile.js";
 
-const ESPRESSIF = 0x303a; // a chip with USB of its own: that goes away while it restarts
+const ESPRESSIF = 0x303a; // vendor id of chips with native USB, whose port disconnects during a reset
 const BACK_MS = 4000;
-const UP = "It is up. From now on, it only needs power. You can plug in the next board.";
+const UP = "The board is up. From now on, it only needs power. You can plug in the next board.";
 const $ = (id) => document.getElementById(id);
 const facts = fetch("source.json").then((response) => response.json());
 let python, installer;
-let gateway = {}; // what the cluster file says of it
-let now = ""; // the cluster file, if there is something to lose
-let kept = ""; // the same as the person has it
+let gateway = {}; // the cluster file's [gateway] table
+let now = ""; // the current cluster file, once it lists a board
+let kept = ""; // the cluster file as the user last saved or opened it
 
 // The port.
 
-let device = null; // the SerialPort that was chosen
+let device = null; // the selected SerialPort
 let isAway = false;
-let isBack = () => {}; // who waits for it
+let isBack = () => {}; // resolves a pending wait for the port to reconnect
 
-/** Only in a click. */
+/** Ask the user for a port. Browsers allow this only during a user gesture. */
 async function choose() {
   device = await navigator.serial.requestPort();
   isAway = false;
 }
 
-/** The port of the board that we work on, as soon as it is there. */
+/** Return the selected port, waiting for it to reconnect if necessary. */
 async function port() {
   if (isAway && device) {
     const asking = setTimeout(() => ($("again").hidden = false), BACK_MS);
@@ -38,14 +38,14 @@ async function port() {
     clearTimeout(asking);
     $("again").hidden = true;
   }
-  if (!device) throw new Error("The board is away: plug it in, and install again.");
+  if (!device) throw new Error("The board is disconnected: plug it in, and install again.");
   return device;
 }
 
 navigator.serial?.addEventListener("disconnect", ({ target }) => {
   if (target !== device) return;
   isAway = true;
-  if (target.getInfo().usbVendorId !== ESPRESSIF) device = null; // somebody has pulled the cable
+  if (target.getInfo().usbVendorId !== ESPRESSIF) device = null; // the cable was unplugged
 });
 navigator.serial?.addEventListener("connect", ({ target }) => {
   if (!isAway || !device) return;
@@ -53,7 +53,7 @@ navigator.serial?.addEventListener("connect", ({ target }) => {
   isBack();
 });
 
-// What Python asks of the page.
+// The `page` module, which Python imports.
 
 const page = {
   port,
@@ -70,8 +70,8 @@ const page = {
 
 async function start() {
   set($("loaded"), { hidden: false, max: (await facts).bytes });
-  const told = (loaded) => set($("loaded"), { value: loaded });
-  python = await begin(["../try/raftnow.zip", "install.zip"], told);
+  const onProgress = (loaded) => set($("loaded"), { value: loaded });
+  python = await begin(["../try/raftnow.zip", "install.zip"], onProgress);
   python.registerJsModule("page", page);
   installer = python.runPython(`
 import raftnow.tools.install.webserial
@@ -82,22 +82,22 @@ Installer()
 
 // The cluster.
 
-/** Have Python do something, and show what became of it; false if it has failed. */
-async function ask(name, ...how) {
+/** Call the Installer method `name` and show its result. Resolves to whether it succeeded. */
+async function ask(name, ...args) {
   $("create").disabled = $("go").disabled = true;
-  let told;
+  let result;
   try {
     if (!installer) await start();
-    told = JSON.parse(await installer[name].callPromising(...how));
+    result = JSON.parse(await installer[name].callPromising(...args));
   } catch (error) {
     console.error(error);
-    const what = error.message.trim().split("\n").pop();
-    told = { error: `This page has a fault. Please report it: ${what}` };
-    if (!installer) told.error = `The page cannot load all that it needs (${what}): are you online? Then try again.`;
+    const reason = error.message.trim().split("\n").pop();
+    result = { error: `Internal error. Please report it: ${reason}` };
+    if (!installer) result.error = `The installer cannot load its files (${reason}). Check your connection and try again.`;
   }
   $("create").disabled = $("go").disabled = false;
-  show(told);
-  return !told.error;
+  show(result);
+  return !result.error;
 }
 
 function show({ error, name, boards, file, saved, ...more }) {
@@ -132,7 +132,7 @@ function offer(link, blob) {
   link.href = URL.createObjectURL(blob);
 }
 
-// Neighbours may have one, too.
+// A random suffix avoids a clash with a neighbour's cluster.
 $("name").value = `home-${crypto.getRandomValues(new Uint16Array(1))[0].toString(16)}`;
 $("new").onsubmit = () => {
   ask("begin", $("name").value);
@@ -150,7 +150,7 @@ $("save").onclick = () => {
 };
 window.onbeforeunload = (event) => (now !== kept || $("go").disabled) && event.preventDefault();
 
-// What the boards get.
+// Options.
 
 function showExtras() {
   $("source").hidden = !$("with-app").checked;
@@ -158,10 +158,10 @@ function showExtras() {
 }
 
 $("with-app").onchange = $("with-gateway").onchange = showExtras;
-$("source").value = localStorage.getItem("app") ?? ""; // that of *Try it*
+$("source").value = localStorage.getItem("app") ?? ""; // saved by the in-browser demo
 $("gateway").onsubmit = () => false;
 
-// A board.
+// Flashing a board.
 
 $("go").onclick = async () => {
   set($("result"), { textContent: "", className: "" });
@@ -181,7 +181,7 @@ $("go").onclick = async () => {
   const gatewayJson = JSON.stringify(Object.fromEntries(filled));
   const isUp = await ask("install", $("role").value, gatewayJson, $("with-app").checked ? $("source").value : "");
   $("written").hidden = true;
-  $("written").removeAttribute("value"); // so that it moves until there is one
+  $("written").removeAttribute("value"); // indeterminate until the next progress report
   if (isUp) set($("result"), { textContent: UP, className: "good" });
 };
 

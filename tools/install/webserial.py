@@ -1,7 +1,7 @@
-"""pyserial in a browser, over Web Serial: esptool and mpremote run unchanged.
+"""A pyserial backend over Web Serial, so that esptool and mpremote run unchanged in a browser.
 
-Each call waits for the browser (`run_sync`), and the page stays alive meanwhile. There is one port,
-which a person has chosen (`page.port`).
+Calls block through `run_sync`, which keeps the page responsive. There is a single port, selected by
+the user (`page.port`).
 """
 
 import asyncio
@@ -10,32 +10,37 @@ import errno
 import sys
 import time
 
-import page  # a module of JavaScript: install.js
+import page  # a JavaScript module, registered by install.js
 import serial
 from esp_pylib import serial_reset
 from pyodide.ffi import JsException, run_sync, to_js
 from serial.serialutil import SerialBase, SerialException, SerialTimeoutException
 
 NAME = "the USB port"
-_BUFFER = 1 << 16  # bytes that the browser keeps while Python computes
+_BUFFER = 1 << 16  # bytes that the browser buffers while Python is busy
 _SENT_S = 1
 
 
 class Stopped(Exception):
-    """The board is away, and nobody waits for it."""
+    """The board is disconnected, and the installer is not waiting for it to reconnect."""
 
 
 class Serial(SerialBase):
-    """The port as pyserial has it. Raises SerialException with the numbers of errors of a host."""
+    """A pyserial port over Web Serial. Raises SerialException with the errno that a host gives."""
 
-    _last = None  # the port that was opened last: an exception may have left it open
+    _last = None  # the most recently opened port, which an exception may have left open
 
     def open(self):
-        """Raises Stopped, or SerialException if another program uses the port."""
+        """Open the selected port.
+
+        Raises:
+            Stopped: The board is disconnected.
+            SerialException: Another program is using the port.
+        """
         if Serial._last:
             Serial._last.close()
         self._unread = bytearray()
-        self._has_come = asyncio.Event()
+        self._data_ready = asyncio.Event()
         try:
             self._device = run_sync(page.port())
         except JsException as error:
@@ -55,82 +60,83 @@ class Serial(SerialBase):
         self._listening = asyncio.ensure_future(self._listen())
 
     async def _listen(self):
-        """Collect what comes. An error on the line ends a stream, and the next one goes on."""
+        """Buffer incoming bytes. A line error closes the stream, so continue with the next one."""
         while self.is_open and self._device.readable:
             self._reader = self._device.readable.getReader()
             with contextlib.suppress(JsException):
                 while not (chunk := await self._reader.read()).done:
                     self._unread += chunk.value.to_bytes()
-                    self._has_come.set()
+                    self._data_ready.set()
             self._reader.releaseLock()
             self._reader = None
-        self._has_come.set()
+        self._data_ready.set()
 
     def close(self):
-        """The lines stay as they are."""
+        """Close the port without changing DTR and RTS."""
         if self.is_open:
             self.is_open = False
             run_sync(self._end())
 
     async def _end(self):
         if self._reader:
-            with contextlib.suppress(JsException):  # a board that is gone has done so
+            with contextlib.suppress(JsException):  # already closed if the board was unplugged
                 await self._reader.cancel()
         await self._listening
-        with contextlib.suppress(JsException, TimeoutError):  # else what is on its way is dropped
+        with contextlib.suppress(JsException, TimeoutError):  # flush pending output
             await asyncio.wait_for(self._writer.close(), _SENT_S)
         self._writer.releaseLock()
         with contextlib.suppress(JsException):
             await self._device.close()
 
     def _reconfigure_port(self):
-        if self._baudrate != self._speed:  # a port has one speed as long as it is open
+        if self._baudrate != self._speed:  # the baud rate can only be set when opening
             self.close()
             self._begin()
 
     @property
     def in_waiting(self):
-        """Bytes that have come."""
+        """The number of bytes in the input buffer."""
         if not self._unread and self._listening.done():
-            raise SerialException(errno.ENXIO, "the board is gone")
+            raise SerialException(errno.ENXIO, "the board is disconnected")
         return len(self._unread)
 
     def read(self, size=1):
-        """So many bytes, or fewer when the timeout has passed."""
+        """Read `size` bytes, or fewer if the timeout expires."""
         end = time.monotonic() + (1e9 if self._timeout is None else self._timeout)
         while self.in_waiting < size and (left := end - time.monotonic()) > 0:
-            self._has_come.clear()
+            self._data_ready.clear()
             with contextlib.suppress(TimeoutError):
-                run_sync(asyncio.wait_for(self._has_come.wait(), left))
+                run_sync(asyncio.wait_for(self._data_ready.wait(), left))
         data = bytes(self._unread[:size])
         del self._unread[:size]
         return data
 
     def write(self, data):
-        """Returns when the browser has taken it."""
+        """Write `data`, and return its length once the browser has accepted it."""
         try:
             run_sync(asyncio.wait_for(self._writer.write(to_js(bytes(data))), self._write_timeout))
         except TimeoutError:
-            raise SerialTimeoutException("the board takes nothing")
+            raise SerialTimeoutException("write timeout: the board accepts no data")
         except JsException as error:
             raise SerialException(errno.ENXIO, error.message)
         return len(data)
 
     def reset_input_buffer(self):
-        """Forget what has come."""
-        time.sleep(0)  # what the browser has
+        """Discard all received bytes."""
+        time.sleep(0)  # let the browser deliver what it has buffered
         self._unread.clear()
 
     def reset_output_buffer(self):
-        """`write` leaves nothing behind."""
+        """Do nothing: `write` does not buffer."""
 
     def set_lines(self, dtr, rts):
-        """Both at once: on boards, they are reset and boot."""
+        """Set DTR and RTS in one call. On a board, they control the boot and reset pins."""
         self._dtr_state, self._rts_state = dtr, rts
         try:
             run_sync(self._device.setSignals(dataTerminalReady=dtr, requestToSend=rts))
         except JsException as error:
-            # EINVAL, as on a host, if the adapter has no such lines: esptool then goes on without.
+            # As on a host, EINVAL means that the adapter lacks these lines, which esptool
+            # tolerates.
             is_gone = self._listening.done()
             raise SerialException(errno.ENXIO if is_gone else errno.EINVAL, error.message)
 
@@ -141,7 +147,7 @@ class Serial(SerialBase):
 
 
 def comports(include_links=False):
-    """What pyserial lists: the port with its USB numbers, by which esptool knows how to reset."""
+    """List the port with its USB ids, from which esptool chooses the reset sequence."""
     from serial.tools.list_ports_common import ListPortInfo
 
     port = ListPortInfo(NAME)
@@ -149,8 +155,8 @@ def comports(include_links=False):
     return [port]
 
 
-# Before anything imports esptool or mpremote: see install.js.
+# These patches must be applied before esptool or mpremote is imported: see install.js.
 sys.modules["serial.tools.list_ports_posix"] = sys.modules[__name__]
 serial.Serial = Serial
-serial_reset.set_dtr_rts = Serial.set_lines  # Unix has a call for that
+serial_reset.set_dtr_rts = Serial.set_lines  # replaces a Unix-only ioctl
 serial_reset.HUPCL = None
