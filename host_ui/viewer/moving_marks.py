@@ -74,11 +74,11 @@ class MovingMarks:
         """Remove all marks."""
         self._marks.clear()
 
-    def start(self, marks: Iterable[Mark], hearers: Callable[[int], Iterable[int]]) -> None:
-        """Start animating `marks`. A broadcast moves towards each node in `hearers(sender)`."""
+    def start(self, marks: Iterable[Mark], receivers: Callable[[int], Iterable[int]]) -> None:
+        """Start animating `marks`. A broadcast moves towards each node in `receivers(sender)`."""
         for mark in marks:
             if self.beats or mark.loaded or mark.type not in (APPEND, ACK):
-                targets = hearers(mark.src) if mark.dst is None else (mark.dst,)
+                targets = receivers(mark.src) if mark.dst is None else (mark.dst,)
                 self._marks.extend((mark, node) for node in targets if node != mark.src)
 
     def at(

@@ -82,13 +82,13 @@ class TopologyView(QWidget):
         new = min(model.mark_count - self._taken, len(model.marks))
         self._taken = model.mark_count
         marks = list(islice(reversed(model.marks), new))
-        self.moving.start(reversed(marks), self._hearers)
+        self.moving.start(reversed(marks), self._receivers)
         for node, position in self._positions().items():
             at = self._points.get(node, position)
             self._points[node] = at + (position - at) * (SETTLES if self.moving.motion else 1)
         self.update()
 
-    def _hearers(self, node: int) -> list[int]:
+    def _receivers(self, node: int) -> list[int]:
         """Return the nodes that can receive frames from `node`."""
         return next((group for group in self.groups if node in group), self._model.node_ids())
 

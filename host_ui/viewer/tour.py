@@ -86,7 +86,7 @@ class Tour:
         self.step.do()
 
     def _generate_steps(self) -> Iterator[Step | str]:
-        """Yield each step and then its explanation. Texts are built lazily from the current state."""
+        """Yield each step and then its explanation. Texts are built lazily."""
         for self.number, (self.title, step) in enumerate(STEPS.items(), 1):
             if self.number > 1 and not self._has_leader():
                 yield Step(NO_LEADER, self._has_leader)

@@ -609,7 +609,7 @@ class Window(QMainWindow):
     # Qt event handlers.
 
     def event(self, event: QEvent) -> bool:
-        """Let a focused button or table handle Space and arrow keys before the playback shortcuts."""
+        """Let a focused button or table handle Space and arrow keys before the shortcuts do."""
         if isinstance(event, QKeyEvent) and event.type() == QEvent.Type.ShortcutOverride:
             focus = self.focusWidget()
             if any(isinstance(focus, kind) and event.key() in own for kind, own in OWN_KEYS):

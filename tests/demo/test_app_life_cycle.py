@@ -1,4 +1,4 @@
-"""Stopping, replacing and leaving out an app on simulated nodes, in virtual time."""
+"""Stopping, replacing and disabling an app on simulated nodes, in virtual time."""
 
 import gc
 
@@ -27,7 +27,7 @@ LEARNER = 4
 
 
 def push(world, name, source):
-    """Give an app to the leader and run it. The other nodes have to fetch it by radio."""
+    """Upload an app to the leader and activate it. The other nodes must fetch it by radio."""
     app = pack(name + ".py", {name: source.encode()})
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
@@ -46,13 +46,13 @@ def push(world, name, source):
 
 
 def reports(world):
-    """What each node that is up tells a client about its app."""
+    """Return the app status that each running node reports to a client."""
     drivers = [node.driver for node in world.alive()]
     return [AppStatus.read(driver.apps.status(driver.replica.now_ms())) for driver in drivers]
 
 
-def texts(said):
-    return [text for _, text in said]
+def texts(output):
+    return [text for _, text in output]
 
 
 def boots(world):
@@ -62,39 +62,39 @@ def boots(world):
 @pytest.mark.parametrize("ending", app_endings.ENDINGS)
 def test_every_finally_runs_when_an_app_ends(ending):
     statement, report = app_endings.ENDINGS[ending]
-    world, said = runs(app_endings.SOURCE % statement)
-    assert world.run_until_true(lambda: report in str(texts(said)), 5000), said
-    assert app_endings.cleaned_up(texts(said)) == app_endings.TASKS
+    world, output = runs(app_endings.SOURCE % statement)
+    assert world.run_until_true(lambda: report in str(texts(output)), 5000), output
+    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
     assert boots(world) == [1]
 
 
 def test_every_finally_runs_before_the_next_app_starts():
-    world, said = runs(app_endings.SOURCE % "pass")
+    world, output = runs(app_endings.SOURCE % "pass")
     world.run(500)
     push(world, "idle", IDLE)
     world.run(2000)
-    assert app_endings.cleaned_up(texts(said)) == app_endings.TASKS
-    assert texts(said)[-1] == "idle"
+    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
+    assert texts(output)[-1] == "idle"
 
 
-def test_an_app_that_comes_back_while_it_is_being_stopped_starts_again():
+def test_app_reactivated_while_stopping_starts_again():
     source = app_endings.SOURCE % "print('started')"
-    world, said = runs(IDLE)
+    world, output = runs(IDLE)
     for name, text in (("slow", source), ("idle", IDLE), ("slow", source)):
         push(world, name, text)
         world.run(100)
     world.run(2000)
-    assert texts(said).count("started") == 2
+    assert texts(output).count("started") == 2
 
 
 def test_no_finally_runs_when_the_power_is_cut():
-    world, said = runs(app_endings.SOURCE % "pass")
+    world, output = runs(app_endings.SOURCE % "pass")
     world.run(500)
     world.kill(1)
     world.start(1)
     world.run(500)
     gc.collect()
-    assert said == []
+    assert output == []
 
 
 def test_a_finally_block_can_still_write_but_gets_no_callbacks():
@@ -107,15 +107,15 @@ async def main(cluster):
     finally:
         print(await cluster.add(cluster.me, 1))
 """
-    world, said = runs(source, 3)
+    world, output = runs(source, 3)
     world.run(500)
     push(world, "idle", IDLE)
     world.run(5000)
-    assert sorted(texts(said)) == 3 * ["<committed>"] + 3 * ["idle"]
+    assert sorted(texts(output)) == 3 * ["<committed>"] + 3 * ["idle"]
     assert boots(world) == [1, 1, 1]
 
 
-def test_an_app_that_swallows_its_cancellation_is_replaced_all_the_same():
+def test_app_that_swallows_cancellation_is_still_replaced():
     source = """
 import asyncio
 async def main(cluster):
@@ -125,10 +125,10 @@ async def main(cluster):
         except:
             pass
 """
-    world, said = runs(source)
+    world, output = runs(source)
     world.run(500)
     push(world, "idle", IDLE)
-    assert world.run_until_true(lambda: said, 2000) == [(1, "idle")]
+    assert world.run_until_true(lambda: output, 2000) == [(1, "idle")]
     world.run(100)
     count = world.stores()[1]["count"]
     gc.collect()
@@ -144,7 +144,7 @@ async def main(cluster):
         ("await asyncio.sleep(0.1)", "blocked this node for a second and was stopped", 1),
     ],
 )
-def test_an_app_that_catches_interrupts_is_stopped_or_left_out(busy, handler, report, starts):
+def test_app_that_catches_interrupts_is_stopped_or_disabled(busy, handler, report, starts):
     source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
     world, _ = runs(source + "    try:\n      %s\n    except:\n      %s\n" % (busy, handler))
     world.run(5000)
@@ -170,23 +170,23 @@ def test_any_exception_is_reported_and_the_node_stays_up(statement):
 
 @pytest.mark.parametrize("source", [RESETS, CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
-    world, said = runs(source, 3)
+    world, output = runs(source, 3)
     world.run(5000)
     assert boots(world) == [3, 3, 3]
     assert ["app.py is left out" in report.error for report in reports(world)] == 3 * [True]
     push(world, "idle", IDLE)
     world.run(5000)
-    assert texts(said).count("idle") == 3 and boots(world) == [3, 3, 3]
+    assert texts(output).count("idle") == 3 and boots(world) == [3, 3, 3]
     assert [(report.name, report.complaint) for report in reports(world)] == 3 * [("idle.py", "")]
 
 
-def test_crashes_that_are_far_apart_do_not_leave_the_app_out():
-    world, said = runs(IDLE)
+def test_crashes_far_apart_do_not_disable_the_app():
+    world, output = runs(IDLE)
     for _ in range(2):
         world.run(HEALTHY_MS + 1000)
         world.nodes[1].driver.step = None
     world.run(1000)
-    assert texts(said).count("idle") == 3
+    assert texts(output).count("idle") == 3
 
 
 def test_a_node_that_restarts_is_not_shown_as_switched_off():
@@ -209,13 +209,13 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
         assert report.failed in report.complaint and report.error in report.complaint
 
 
-def test_voters_stay_awake_with_the_sleeper_example_and_say_why():
-    world, said = runs((EXAMPLES / "sleeper.py").read_text(), 3)
+def test_voters_stay_awake_with_the_sleeper_example_and_log_why():
+    world, output = runs((EXAMPLES / "sleeper.py").read_text(), 3)
     world.join(LEARNER)
     world.run(5000)
     assert [node.id for node in world.alive()] == [1, 2, 3] and boots(world)[:3] == [1, 1, 1]
-    assert sorted(node_id for node_id, text in said if "is a voter" in text) == [1, 2, 3]
-    assert (LEARNER, "set-point 0") in said
+    assert sorted(node_id for node_id, text in output if "is a voter" in text) == [1, 2, 3]
+    assert (LEARNER, "set-point 0") in output
 
 
 def test_a_learner_sleeps_and_keeps_its_rtc_memory():
@@ -228,25 +228,25 @@ async def main(cluster):
         machine.RTC().memory(memory + b"x")
         machine.deepsleep(5000)
 """
-    world, said = runs(source, 3)
+    world, output = runs(source, 3)
     world.join(LEARNER)
     assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
     world.run(4900)
-    assert texts(said) == ["0"]
+    assert texts(output) == ["0"]
     world.run(1000)
-    assert texts(said) == ["0", "1"]
+    assert texts(output) == ["0", "1"]
 
 
 def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     source = "import machine\nasync def main(c):\n    if c.me == 4: machine.deepsleep(5000)\n"
-    world, said = runs(source, 3)
+    world, output = runs(source, 3)
     world.join(LEARNER)
     assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
     push(world, "idle", IDLE + 100 * "# several chunks\n")
-    assert world.run_until_true(lambda: (LEARNER, "idle") in said, 15_000)
+    assert world.run_until_true(lambda: (LEARNER, "idle") in output, 15_000)
 
 
-def test_a_bad_sleep_time_is_an_error_of_the_app():
+def test_invalid_sleep_time_is_reported_as_an_app_error():
     source = "import machine\nasync def main(c):\n    if c.me == 4: machine.deepsleep('long')\n"
     world, _ = runs(source, 3)
     world.join(LEARNER)
@@ -273,7 +273,7 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world.set_input(1, 34, 1)  # the knob of the thermostat
     world.set_input(1, 0, 1)  # the button of the lamp and of the doorbell
     chip = world.nodes[1].platform.chip
-    # A blinking output is on for long enough: the push takes some milliseconds.
+    # The push only takes milliseconds, so a blinking output is still on when it completes.
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
     push(world, "idle", IDLE)
     world.run(1000)

@@ -10,15 +10,15 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 def runs(source, nodes=1):
-    """(a world whose nodes run this app and have a leader, the list of its output)"""
-    world, said = lives(nodes)
+    """Return (a world with a leader whose nodes run the app `source`, its output list)."""
+    world, output = lives(nodes)
     assert world.run_until_true(world.leader, LEADER_MS)
     world.own_app = {"app": source.encode()}
-    return world, said
+    return world, output
 
 
 def shown(world, kind="lamp", what="level"):
-    """{node: the state of its first part of this kind}, for all nodes with power."""
+    """Return {node id: the field `what` of its first part of this kind} for powered nodes."""
     return {
         node_id: next((part[what] for part in parts if part["kind"] == kind), None)
         for node_id, parts in world.parts().items()
@@ -70,28 +70,28 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
     ],
 )
 def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what):
-    world, said = runs(source)
+    world, output = runs(source)
     world.run(500)
-    assert said[0][1].startswith("app.py " + what)
-    assert said[1:] == [(1, "app.py is started again in 1 s")]
+    assert output[0][1].startswith("app.py " + what)
+    assert output[1:] == [(1, "app.py is started again in 1 s")]
     world.run(1000)
-    assert said[2:] == [said[0], (1, "app.py is started again in 2 s")]
+    assert output[2:] == [output[0], (1, "app.py is started again in 2 s")]
     world.run(1000)
-    assert len(said) == 4, "each time later"
+    assert len(output) == 4, "the restart delay grows"
 
 
 @pytest.mark.parametrize("busy", ["pass", "time.sleep(0.1)"])
 def test_an_app_that_blocks_is_stopped_with_its_line(busy):
     source = "import time\nasync def main(c):\n  while True:\n    " + busy
-    world, said = runs(source)
+    world, output = runs(source)
     world.run(5000)
     stopped = "blocked this node for a second and was stopped: use await asyncio.sleep"
-    assert said == [(1, "app.py line 4 " + stopped)]
+    assert output == [(1, "app.py line 4 " + stopped)]
     assert world.leader()
 
 
-def test_an_app_that_blocks_at_its_end_is_stopped():
-    world, said = runs("""
+def test_app_that_blocks_during_cleanup_is_stopped():
+    world, output = runs("""
 import asyncio
 async def blocks():
     try:
@@ -105,11 +105,11 @@ async def main(cluster):
     raise ValueError
 """)
     world.run(500)
-    assert said == [(1, "app.py line 12: ValueError: "), (1, "app.py is started again in 1 s")]
+    assert output == [(1, "app.py line 12: ValueError: "), (1, "app.py is started again in 1 s")]
 
 
 def test_an_app_may_catch_the_errors_of_its_tasks():
-    world, said = runs("""
+    world, output = runs("""
 import asyncio
 async def fails():
     await asyncio.sleep(0.1)
@@ -122,11 +122,11 @@ async def main(cluster):
     await asyncio.sleep(100)
 """)
     world.run(1000)
-    assert said == [(1, "caught")]
+    assert output == [(1, "caught")]
 
 
 def test_an_app_uses_the_simulated_clock():
-    world, said = runs("""
+    world, output = runs("""
 import asyncio, time
 from machine import Timer
 async def main(cluster):
@@ -137,11 +137,11 @@ async def main(cluster):
     Timer(0).deinit()
 """)
     world.run(5000)
-    assert said == [(1, "rings"), (1, "rings"), (1, "60")]
+    assert output == [(1, "rings"), (1, "rings"), (1, "60")]
 
 
-def test_lamps_buttons_and_sensors_at_pins():
-    world, said = runs("""
+def test_app_can_use_lamps_buttons_and_sensors():
+    world, output = runs("""
 import asyncio, dht, ds18x20, neopixel, onewire
 from machine import ADC, PWM, Pin
 async def main(cluster):
@@ -163,7 +163,7 @@ async def main(cluster):
         world.set_input(1, pin, value)
         world.run(20)
     world.run(1600)
-    assert [text for _, text in said] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
+    assert [text for _, text in output] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
     assert [part["kind"] for part in world.parts()[1]] == [
         *("button", "lamp", "thermometer", "lights", "thermometer", "slider")
     ]
@@ -180,19 +180,19 @@ async def main(cluster):
     ],
 )
 def test_examples_run(name, kinds):
-    world, said = runs((EXAMPLES / (name + ".py")).read_text(), 3)
+    world, output = runs((EXAMPLES / (name + ".py")).read_text(), 3)
     world.run(3000)
     world.set_input(1, 34, 1)
     world.set_input(1, 0, 1)
     world.run(2000)
     assert [[part["kind"] for part in parts] for parts in world.parts().values()] == 3 * [kinds]
-    assert said == []
+    assert output == []
     if name == "thermostat":
-        assert shown(world) == {1: 1, 2: 1, 3: 1}, "30 degrees are wanted, and it is 21"
+        assert shown(world) == {1: 1, 2: 1, 3: 1}, "the set-point is 30 degrees, the room has 21"
     elif name == "buzzer":
-        heard = set()
+        tones = set()
         for _ in range(20):
             world.run(100)
             hz, level = shown(world, what="hz"), shown(world)
-            heard |= {(node_id, hz[node_id]) for node_id in hz if level[node_id]}
-        assert heard == {(node_id, tone) for node_id in (1, 2, 3) for tone in (660, 523)}
+            tones |= {(node_id, hz[node_id]) for node_id in hz if level[node_id]}
+        assert tones == {(node_id, tone) for node_id in (1, 2, 3) for tone in (660, 523)}

@@ -1,4 +1,4 @@
-"""Demos with a broken node."""
+"""The demo with a deliberately buggy node."""
 
 import time
 from dataclasses import replace
@@ -12,8 +12,8 @@ from tests.waiting import WAIT_S
 pytestmark = pytest.mark.slow
 
 
-def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):
-    """A busy computer may end a try while nodes are split, or off."""
+def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
+    """On a busy host, an attempt may abort while nodes are partitioned or powered off."""
     leaders = []
 
     def show(scene):
@@ -24,7 +24,7 @@ def test_after_a_try_that_failed_the_cluster_is_repaired(tmp_path):
         scene.simulated.part([[node_id] for node_id in scene.nodes])
         scene.simulated.kill(1)
         scene.pause(1)
-        raise LinkError("nothing was heard for 5 s")
+        raise LinkError("timed out after 5 s")
 
     demo = BrokenDemo("wrong-sum", file=tmp_path / "cluster.toml")
     demo.bug = replace(demo.bug, show=show)

@@ -13,8 +13,8 @@ from raftnow.tools.demo.running_demo import DemoError, is_running
 from tests.waiting import WAIT_S
 
 
-def said(*words):
-    """Run a command, which must succeed; returns its output."""
+def run_cli(*words):
+    """Run a command, which must succeed, and return its output."""
     done = CliRunner().invoke(cli.app, words)
     assert done.exit_code == 0, done.output + str(done.exception)
     return done.output
@@ -23,19 +23,19 @@ def said(*words):
 @pytest.fixture
 def demo(tmp_path):
     app = {"app": b"from machine import Pin\nasync def main(c):\n  Pin(2, Pin.OUT).on()"}
-    told = []
-    with Demo(3, app=app, file=tmp_path / "cluster.toml", tell=told.append) as running:
-        running.told = told
+    output = []
+    with Demo(3, app=app, file=tmp_path / "cluster.toml", tell=output.append) as running:
+        running.output = output
         yield running
 
 
-def test_other_commands_reach_it(demo):
+def test_cli_commands_reach_the_demo(demo):
     file = ["--cluster", str(demo.cluster.path)]
-    assert "committed" in said("set", "2", "34", *file)
-    assert "34" in said("get", *file)
-    assert "3 of 3 voters reachable" in said("status", *file)
-    assert "node 3  app.py" in said("app", *file)
-    assert "node 2: done" in said("fault", "pause", "2", "300", "ms", *file)
+    assert "committed" in run_cli("set", "2", "34", *file)
+    assert "34" in run_cli("get", *file)
+    assert "3 of 3 voters reachable" in run_cli("status", *file)
+    assert "node 3  app.py" in run_cli("app", *file)
+    assert "node 2: done" in run_cli("fault", "pause", "2", "300", "ms", *file)
 
 
 def test_only_one_demo_runs_at_a_time(demo, monkeypatch):
@@ -49,42 +49,42 @@ def test_only_one_demo_runs_at_a_time(demo, monkeypatch):
     assert not is_running(demo.cluster.path)
 
 
-def test_power_is_switched_from_another_terminal_even_if_no_node_is_left(demo):
+def test_cli_controls_power_even_if_all_nodes_are_off(demo):
     file = ["--cluster", str(demo.cluster.path)]
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
         first = link.wait_leader(WAIT_S)
-        assert "power" in said("fault", "kill", "leader", *file)
+        assert "power" in run_cli("fault", "kill", "leader", *file)
         assert link.run(lambda: simulated.state.nodes[first] is None, WAIT_S)
         assert link.wait_leader(WAIT_S, other_than=first) != first
         for node in {1, 2, 3} - {first}:
-            said("fault", "kill", str(node), *file)
-        said("fault", "start", str(first), *file)
+            run_cli("fault", "kill", str(node), *file)
+        run_cli("fault", "start", str(first), *file)
         assert link.run(lambda: simulated.state.nodes[first], WAIT_S)
         assert simulated.state.nodes[first] == [{"kind": "lamp", "pin": 2, "level": 1}]
         done = CliRunner().invoke(cli.app, ["fault", "kill", "9", *file])
         assert done.exit_code == 1 and "there is no node 9" in done.output
 
 
-def test_equal_output_of_all_nodes_is_shown_once(demo):
+def test_identical_output_of_all_nodes_is_merged(demo):
     demo.world.own_app = {"app": b"print('hello')\nx = nix"}
     with Link.to(demo.cluster) as link:
-        assert link.run(lambda: len(demo.told) >= 2, WAIT_S)
-    assert demo.told[:2] == [
+        assert link.run(lambda: len(demo.output) >= 2, WAIT_S)
+    assert demo.output[:2] == [
         "all nodes: hello",
         "all nodes: app.py line 2: NameError: name 'nix' is not defined",
     ]
 
 
-def test_only_a_holder_of_the_secret_can_switch_nodes(demo):
+def test_simulation_controls_require_the_secret(demo):
     with Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
         boots = [node.boots for node in demo.world.nodes.values()]
-    with Link("127.0.0.1", demo.cluster.port, "demo", bytes(32)) as stranger:
-        simulated = SimulationControl(stranger)
-        stranger.run(lambda: stranger.client.subscription.denied, WAIT_S)
+    with Link("127.0.0.1", demo.cluster.port, "demo", bytes(32)) as intruder:
+        simulated = SimulationControl(intruder)
+        intruder.run(lambda: intruder.client.subscription.denied, WAIT_S)
         simulated.kill(1)
-        assert stranger.client.subscription.state is None
+        assert intruder.client.subscription.state is None
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         assert all(parts is not None for parts in link.client.subscription.state.nodes.values())
@@ -92,7 +92,7 @@ def test_only_a_holder_of_the_secret_can_switch_nodes(demo):
 
 
 @pytest.mark.slow
-def test_a_client_waits_while_the_nodes_stand_still(demo):
+def test_client_waits_while_simulated_time_is_stopped(demo):
     """In slow motion or while the nodes are paused, a client must not report them as silent."""
     with Link.to(demo.cluster) as link:
         simulated, client = SimulationControl(link), link.client
@@ -113,19 +113,19 @@ def test_a_client_waits_while_the_nodes_stand_still(demo):
 
 
 @pytest.mark.slow
-def test_all_nodes_get_an_app_by_radio_and_go_back_by_themselves(demo, tmp_path):
+def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path):
     file = ["--cluster", str(demo.cluster.path)]
     lamp, bad = tmp_path / "lamp.py", tmp_path / "bad.py"
     lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
     bad.write_text("async def main(cluster):\n  nix\n")
-    assert "node 3  lamp.py" in said("app", "push", str(lamp), *file)
+    assert "node 3  lamp.py" in run_cli("app", "push", str(lamp), *file)
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         lit = [{"kind": "lamp", "pin": 4, "level": 1}]
         assert link.client.subscription.state.nodes == {1: lit, 2: lit, 3: lit}
     done = CliRunner().invoke(cli.app, ["app", "push", str(bad), *file])
     assert done.exit_code == 1 and "bad.py line 2: NameError" in done.output
-    assert "node 3  lamp.py" in said("app", *file)
+    assert "node 3  lamp.py" in run_cli("app", *file)
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ from tests.waiting import WAIT_S
 
 @pytest.mark.slow
 @pytest.mark.needs("broker")
-def test_another_node_serves_when_one_loses_its_power(tmp_path):
+def test_gateway_fails_over_when_the_active_one_loses_power(tmp_path):
     broker = Mosquitto(tmp_path)
     gateway = broker.settings(lamp={"component": "switch"})
     try:

@@ -13,7 +13,7 @@ STEP_MS = 10
 
 @pytest.mark.parametrize("suspended_ms", [4_000, 3_600_000])
 @pytest.mark.parametrize("monotonic_stops", [False, True])
-def test_demo_carries_on_after_a_suspension(monkeypatch, suspended_ms, monotonic_stops):
+def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_stops):
     """On Linux, time.monotonic() stops during sleep, and the client's clock does not."""
     clock = SimpleNamespace(client_ms=1000, monotonic_ms=1000)
     monkeypatch.setattr(link, "clock_ms", lambda: clock.client_ms)

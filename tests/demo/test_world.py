@@ -1,4 +1,4 @@
-"""The world of the demo: it follows the real clock, and survives errors of its nodes."""
+"""The demo's world follows real time, and survives crashes of its nodes."""
 
 from collections import deque
 
@@ -12,14 +12,14 @@ GROWS = list, dict, set, deque, bytearray
 
 
 def lives(nodes=3, seed=1):
-    """(a world, the list of its output as (node, text))"""
-    said = []
+    """Return (a world, its output as a list of (node id, text))."""
+    output = []
     cluster = ClusterConfig.create("live", range(1, nodes + 1), faults=True)
-    return LiveWorld(cluster, seed, lambda *told: said.append(told)), said
+    return LiveWorld(cluster, seed, lambda *line: output.append(line)), output
 
 
 def order(seed, nodes=3):
-    """The nodes, sorted by the length of their election timeouts."""
+    """Return the node ids, sorted by election timeout."""
     random_range = random_ranges(nodes, seed)
     return sorted(range(1, nodes + 1), key=lambda node: random_range[node - 1])
 
@@ -30,7 +30,7 @@ def test_different_seeds_give_different_leaders():
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_the_nodes_lead_in_the_order_of_the_seed(seed):
+def test_seed_determines_the_order_of_leaders(seed):
     first, second, _ = order(seed)
     world, _ = lives(seed=seed)
     assert world.run_until_true(world.leader, LEADER_MS) == first
@@ -39,12 +39,12 @@ def test_the_nodes_lead_in_the_order_of_the_seed(seed):
     assert world.run_until_true(world.leader, LEADER_MS) == second
 
 
-def test_it_follows_the_callers_clock_but_never_hurries():
+def test_clock_follows_the_caller_without_catching_up_after_a_gap():
     world, _ = lives()
     for now_s in (100, 100.01, 100.02):
         world.advance(now_s)
     assert world.now_ms == pytest.approx(20)
-    world.advance(500)  # the computer was busy, or slept
+    world.advance(500)  # the host was busy or suspended
     assert world.now_ms == pytest.approx(20 + STEP_MAX_MS)
     world.run_at(0.5)
     world.advance(500.02)
@@ -54,7 +54,7 @@ def test_it_follows_the_callers_clock_but_never_hurries():
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
 
 
-def test_a_node_that_is_killed_for_some_time_comes_back():
+def test_node_restarts_after_a_timed_kill():
     world, _ = lives()
     world.run(300)
     world.kill(3, 3)
@@ -65,11 +65,11 @@ def test_a_node_that_is_killed_for_some_time_comes_back():
     world.kill(3, 1)
     world.kill(3)
     world.run(3000)
-    assert not world.nodes[3].alive, "the second one counts"
+    assert not world.nodes[3].alive, "the second kill overrides the first"
 
 
-def test_a_node_that_fails_starts_again():
-    world, said = lives()
+def test_crashed_node_restarts():
+    world, output = lives()
     leader = world.run_until_true(world.leader, LEADER_MS)
 
     def fail():
@@ -78,14 +78,14 @@ def test_a_node_that_fails_starts_again():
     world.nodes[leader].driver.step = fail
     world.run(200)
     assert not world.nodes[leader].alive
-    assert said == [(leader, "restarts after ValueError in fail: a bug")]
+    assert output == [(leader, "restarts after ValueError in fail: a bug")]
     world.run(LEADER_MS)
     assert world.nodes[leader].alive and world.leader()
 
 
 @pytest.mark.slow
-def test_its_memory_does_not_grow():
-    """Else the demo would end after some days."""
+def test_memory_use_is_bounded():
+    """Otherwise the demo would run out of memory after a few days."""
     world, _ = lives()
     world.own_app = {"app": b"async def main(c):\n    while True: await c.add(0, 1)\n"}
     world.run(20_000)
@@ -97,6 +97,6 @@ def test_its_memory_does_not_grow():
 
 
 def held(world):
-    """All lists, dicts and sets of the world and its nodes."""
+    """Yield the containers that the world and its nodes hold."""
     for thing in (world, *world.nodes.values(), *(b.durable for b in world.nodes.values())):
         yield from (value for value in vars(thing).values() if isinstance(value, GROWS))

@@ -1,4 +1,4 @@
-"""The viewer's tests need Qt, and run without a screen."""
+"""Fixtures for the viewer's tests, which need Qt but no display."""
 
 import functools
 import os
@@ -19,7 +19,7 @@ def pytest_pycollect_makemodule():
 
 @pytest.fixture
 def qtbot(qtbot):
-    """pytest-qt's fixture, with a timeout that a busy host does not reach."""
+    """Extend the timeouts of pytest-qt's fixture, so that a busy host does not reach them."""
     for name in ("waitUntil", "waitExposed"):
         setattr(qtbot, name, functools.partial(getattr(qtbot, name), timeout=1000 * WAIT_S))
     return qtbot

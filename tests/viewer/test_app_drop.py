@@ -1,4 +1,4 @@
-"""An app that is dropped on the window runs on all nodes."""
+"""Deploying an app by dropping its file on the window."""
 
 import pytest
 from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
@@ -18,7 +18,7 @@ def drop(window, path):
 
 
 @pytest.mark.slow
-def test_a_file_that_is_dropped_runs_on_all_nodes(open_window, qtbot, tmp_path):  # noqa: F811
+def test_dropped_app_runs_on_all_nodes(open_window, qtbot, tmp_path):  # noqa: F811
     app = tmp_path / "count.py"
     with Demo(3, file=tmp_path / "cluster.toml") as running:
         cluster = running.cluster

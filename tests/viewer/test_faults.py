@@ -1,4 +1,4 @@
-"""Faults that the user causes in the window, and how they look."""
+"""Injecting faults from the viewer, and how they are displayed."""
 # ruff: noqa: F811
 
 import re
@@ -16,7 +16,7 @@ from tests.viewer.test_viewer import boxes, cluster, open_window  # noqa: F401
 
 
 class SimulationControl:
-    """Nodes that can be killed and started."""
+    """A fake that records the simulation controls that are called."""
 
     def __init__(self):
         self.done = []
@@ -49,13 +49,13 @@ def window(open_window, cluster, qtbot):
 
 
 def acts(window):
-    """The faults that the history has noted."""
+    """Return the faults noted in the history."""
     texts = [event.text for event in window.history.events]
     return [text.removeprefix(FAULT) for text in texts if text.startswith(FAULT)]
 
 
 def positions(window):
-    """The position of each node, px."""
+    """Return the position of each node, in px."""
     return {node: (round(at.x()), round(at.y())) for node, at in window.topology._points.items()}
 
 
@@ -64,7 +64,7 @@ def press(qtbot, window, keys):
         qtbot.keyClick(window, key)
 
 
-def test_keys_act_on_the_chosen_node_and_b_ends_all_faults(window, qtbot):
+def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot):
     for keys, wanted in (
         ("1L", "step-down 1"),
         ("4U", "pause 4 2000 ms"),
@@ -79,7 +79,7 @@ def test_keys_act_on_the_chosen_node_and_b_ends_all_faults(window, qtbot):
     assert set(window._simulated.done) == {"heal"}
 
 
-def test_a_fault_that_nodes_reject_is_not_shown(window, qtbot, cluster):
+def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     for node in cluster.nodes.values():
         node.driver.requests._faults = None
     press(qtbot, window, "4P")
@@ -89,7 +89,7 @@ def test_a_fault_that_nodes_reject_is_not_shown(window, qtbot, cluster):
     assert acts(window) == [] and window.topology.groups == []
 
 
-def test_active_faults():
+def test_faults_are_active_until_they_expire_or_are_ended():
     model = Model()
     for at_ms, words in enumerate(
         ("mute 3 for 10 s", "cut 1 -> 2", "kill 4", "reboot 3", "mute 3")
@@ -102,22 +102,22 @@ def test_active_faults():
     assert active_faults(model, 2000) == {}
 
 
-def test_without_a_leader_a_node_has_to_be_chosen(window, qtbot, cluster):
+def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluster):
     for node in (1, 2, 3):
         cluster.kill(node)
     qtbot.waitUntil(lambda: window.model.leader() is None)
     press(qtbot, window, "UP")
     assert acts(window) == [] and len(boxes(window)) == 2
-    assert all("Choose a node first" in text for text in boxes(window))
+    assert all("Select a node first" in text for text in boxes(window))
 
 
-def test_letters_in_a_field_are_not_keys(window, qtbot):
+def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     window.form.value.setFocus()
     qtbot.keyClicks(window.form.value, "k p")
     assert acts(window) == [] and window.form.value.text() == "k p"
 
 
-def test_the_menu_of_a_node_has_five_actions_and_kill_crosses_it_out(window, qtbot, cluster):
+def test_node_menu_has_five_actions_and_kill_crosses_the_node_out(window, qtbot, cluster):
     menu = window.menus[NODE]
     window.select(1)
 
@@ -131,7 +131,7 @@ def test_the_menu_of_a_node_has_five_actions_and_kill_crosses_it_out(window, qtb
     assert window._simulated.done == [("kill", 1)]
     node = window.model.nodes[1]
     qtbot.waitUntil(lambda: window.topology.is_gone(node))
-    assert not node.silent, "without the order, this takes longer"
+    assert not node.silent, "a killed node is crossed out before the silence timeout"
     assert texts()[0] == "Start again"
     menu.actions()[0].trigger()
     assert window._simulated.done[-1] == ("start", 1)
@@ -141,10 +141,10 @@ def test_the_menu_of_a_node_has_five_actions_and_kill_crosses_it_out(window, qtb
 
 @pytest.mark.parametrize("is_injected", [True, False])
 @pytest.mark.slow
-def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, is_injected):
+def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster, is_injected):
     window.actions_by_name["tour"].trigger()
     before = None
-    while before != (now := positions(window)):  # until the nodes do not move any more
+    while before != (now := positions(window)):  # until the layout has settled
         before = now
         qtbot.wait(500)
     if is_injected:
@@ -157,11 +157,11 @@ def test_nodes_stay_where_they_are_when_the_leader_dies(window, qtbot, cluster, 
         return window.model.nodes[1].silent and window.model.leader() == 2
 
     qtbot.waitUntil(is_replaced)
-    qtbot.wait(500)  # time to begin a move that must not happen
+    qtbot.wait(500)  # time for an unwanted movement to start
     assert all(one == before for one in [*seen, positions(window)])
 
 
-def test_a_split_network_looks_split(window, qtbot, cluster):
+def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     topology = window.topology
     window.faults.part([[1, 4], [2, 3, 5]])
     qtbot.waitUntil(lambda: topology.groups == [[1, 4], [2, 3, 5]])
@@ -174,7 +174,7 @@ def test_a_split_network_looks_split(window, qtbot, cluster):
     assert window.faults.isVisible()
     window.faults.heal()
     qtbot.waitUntil(lambda: topology.groups == [])
-    # A split that this host has not caused shows by the leaders that nodes follow.
+    # A partition that this host did not inject is inferred from the leader that each node follows.
     follow = window.history.model.groups
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
     qtbot.waitUntil(lambda: topology.groups == [[1, 2], [3, 4, 5]])
@@ -182,7 +182,7 @@ def test_a_split_network_looks_split(window, qtbot, cluster):
 
 
 def choice(window):
-    """The dialog with the list of faults."""
+    """Open and return the fault dialog."""
     window.actions_by_name["fault"].trigger()
     return next(one for one in window.findChildren(QDialog) if one.isVisible())
 
@@ -191,7 +191,7 @@ def listed(box):
     return [box.list.topLevelItem(row).text(0) for row in range(box.list.topLevelItemCount())]
 
 
-def test_other_faults_are_chosen_from_a_list(window, qtbot):
+def test_fault_dialog_lists_all_faults_and_injects_the_selected_one(window, qtbot):
     press(qtbot, window, "4")
     box = choice(window)
     words = listed(box)
@@ -202,7 +202,7 @@ def test_other_faults_are_chosen_from_a_list(window, qtbot):
     qtbot.waitUntil(lambda: acts(window) == ["deafen 4"])
 
 
-def test_a_fault_can_be_typed_and_an_error_stays_in_the_dialog(window, qtbot):
+def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot):
     box = choice(window)
     box.line.setText("mutee 3")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
@@ -213,14 +213,12 @@ def test_a_fault_can_be_typed_and_an_error_stays_in_the_dialog(window, qtbot):
     assert not [one for one in window.findChildren(QDialog) if one.isVisible()]
 
 
-def test_real_boards_are_not_offered_a_power_switch(open_window, cluster, qtbot):
+def test_power_faults_are_not_offered_for_real_boards(open_window, cluster, qtbot):
     box = choice(opened(open_window, cluster, qtbot))
     assert [text.split()[0] for text in listed(box)] == [one for one in KINDS if one not in POWER]
 
 
-def test_faults_on_real_boards_need_the_consent_of_the_user(
-    open_window, cluster, qtbot, monkeypatch
-):
+def test_faults_on_real_boards_need_confirmation(open_window, cluster, qtbot, monkeypatch):
     window = opened(open_window, cluster, qtbot)
     buttons = QMessageBox.StandardButton
     answers = [buttons.No, buttons.Yes]

@@ -1,4 +1,4 @@
-"""The viewer shows an alarm if an invariant of Raft is broken, and only then."""
+"""The viewer shows an alarm if, and only if, a Raft invariant is violated."""
 # ruff: noqa: F811
 
 from PyQt6.QtCore import Qt
@@ -11,22 +11,22 @@ from tests.model.test_trace_checker import FrameSequence, appends, applied
 from tests.viewer.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401
 
 
-def hears(window, frames):
-    """The viewer hears `frames`, with the time of now."""
+def deliver(window, frames):
+    """Deliver `frames` to the viewer at the current time."""
     sequence = FrameSequence()
     sequence.now_ms = window.history.last_ms
     window.history.take([sequence.says(*frame[:3], **frame[3]) for frame in frames])
     window.invariants.refresh()
 
 
-def test_a_missed_frame_is_no_alarm(window):
-    hears(window, [appends(6, 90), appends(6, 90, lost=1)])
+def test_missed_frame_raises_no_alarm(window):
+    deliver(window, [appends(6, 90), appends(6, 90, lost=1)])
     assert "invariants hold" in window.invariants.summary.text() and window.invariants.isHidden()
 
 
-def test_each_alarm_shows_both_sides_until_it_is_closed(window, qtbot, tmp_path):
+def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window, qtbot, tmp_path):
     window.recordings = tmp_path
-    hears(window, [appends(6, 90), appends(7, 90), applied(8, 90, 9, 1), applied(9, 90, 9, 2)])
+    deliver(window, [appends(6, 90), appends(7, 90), applied(8, 90, 9, 1), applied(9, 90, 9, 2)])
     invariants = window.invariants
     show, close = invariants.buttons.values()
     text = invariants.label.text()
@@ -38,14 +38,14 @@ def test_each_alarm_shows_both_sides_until_it_is_closed(window, qtbot, tmp_path)
     close.click()
     assert "node 8 has store" in invariants.label.text()
     close.click()
-    assert invariants.isHidden() and "broken: election safety" in invariants.summary.text()
+    assert invariants.isHidden() and "violated: election safety" in invariants.summary.text()
     invariants.summary.click()
     assert "node 7 leads term 90" in boxes(window)[0]
     assert "a confirmed change is never lost" in boxes(window)[0]
 
 
-def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
-    """Else Qt would load images, from files or from other computers."""
+def test_strings_from_nodes_are_not_interpreted_as_html(open_window, qtbot, tmp_path):
+    """Otherwise Qt would load images from local files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
     with DemoCluster(threaded=True) as cluster:
         one = open_window(cluster.port, cluster.secret)
@@ -56,8 +56,8 @@ def test_texts_of_nodes_are_not_read_as_html(open_window, qtbot, tmp_path):
         qtbot.waitUntil(lambda: "<img" in column(one, 0).get("lamp", ""))
         one.complain(f"there is no {evil}")
         contents = [set_command("lamp", evil + end) for end in "ab"]
-        hears(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
-        for _ in range(2):  # what came before the entries
+        deliver(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
+        for _ in range(2):  # dismiss the alarms that precede the one about the entries
             one.invariants.buttons["Close"].click()
         labels = [label for label in one.findChildren(QLabel) if "elsewhere" in label.text()]
         texts = [label.text() for label in labels] + [one.store.item(5, 0).toolTip()]

@@ -1,4 +1,4 @@
-"""Every key in the list changes what its line says."""
+"""Every listed keyboard shortcut has its documented effect."""
 
 from PyQt6.QtGui import QKeySequence
 from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
@@ -14,7 +14,7 @@ def at(window):
     return window.player.at_ms, window.player.number, window.player.live
 
 
-# {name of the action: the state that it changes}
+# Action name -> a function that reads the state that the action changes.
 CHANGES = {
     "open": lambda w: w.asked,
     "save": lambda w: w.asked,
@@ -53,12 +53,12 @@ def prepare(window, name):
         window.history.note(window.now_ms(), None, "an event behind it")
         window.player.go((window.history.first_ms + window.history.last_ms) / 2)
         window.player.playing = False
-    QApplication.processEvents()  # the closed panel gives its space back
+    QApplication.processEvents()  # lets the layout reclaim a closed panel's space
     window.activateWindow()
     window.topology.setFocus()
 
 
-def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, monkeypatch):  # noqa: F811
+def test_every_shortcut_triggers_its_action(open_window, cluster, qtbot, tmp_path, monkeypatch):  # noqa: F811
     window = test_faults.opened(
         open_window,
         cluster,
@@ -83,7 +83,8 @@ def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, mo
     for name, key in sorted(rows, key=lambda row: row[0] == "quit"):
         prepare(window, name)
         qtbot.waitUntil(window.isActiveWindow)
-        # The last key may have stopped the leader. On a busy computer, nodes may be silent, too.
+        # The previous shortcut may have stopped the leader. On a busy host, nodes may also be
+        # silent.
         qtbot.waitUntil(lambda: window.history.model.leader() is not None)
         before = CHANGES[name](window)
         pressed = QKeySequence(key)[0]
@@ -95,8 +96,8 @@ def test_every_key_does_what_it_is_for(open_window, cluster, qtbot, tmp_path, mo
         qtbot.waitUntil(has_changed)
 
 
-def test_the_keys_in_a_menu_work_while_it_is_open(open_window, cluster, qtbot):  # noqa: F811
-    """But not Left and Right, which open the next menu."""
+def test_shortcuts_work_while_their_menu_is_open(open_window, cluster, qtbot):  # noqa: F811
+    """Left and Right are exempt: they open the adjacent menu."""
     window = test_faults.opened(
         open_window, cluster, qtbot, simulated=test_faults.SimulationControl()
     )

@@ -13,7 +13,7 @@ from tests.viewer.test_viewer import cluster, open_window  # noqa: F401
 
 
 @pytest.mark.parametrize("name", LESSONS)
-def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
+def test_lesson_waits_for_a_guess_and_then_shows_the_answer(name, qtbot):
     lesson = Scenario(found(name))
     assert lesson.title == LESSONS[name] and lesson.question.endswith("?")
     window = Window(None, name, replay=perform(name), perform=perform, lesson=name)
@@ -34,7 +34,7 @@ def test_a_lesson_waits_for_an_answer_and_then_shows_what_happens(name, qtbot):
     assert following.isVisible() == (name != list(LESSONS)[-1])
 
 
-def test_lessons_are_in_the_menu_and_lead_to_the_next_one(open_window, cluster, qtbot):
+def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluster, qtbot):
     live = open_window(cluster.port, cluster.secret)
     live.menus[LESSON].actions()[0].trigger()
     first = Window.others[-1]
@@ -54,7 +54,7 @@ def test_lessons_are_in_the_menu_and_lead_to_the_next_one(open_window, cluster, 
     assert not second.isVisible()
 
 
-def test_the_timeline_of_a_lesson_has_each_leader_in_its_time(qtbot):
+def test_lesson_timeline_shows_successive_leaders(qtbot):
     window = Window(None, "", replay=perform("minority_heals"), lesson="minority_heals")
     qtbot.addWidget(window)
     lanes, nodes = window.timeline.lanes, window.history.model.nodes
@@ -62,7 +62,7 @@ def test_the_timeline_of_a_lesson_has_each_leader_in_its_time(qtbot):
     assert len(set(leads)) > 1
 
 
-def test_a_scenario_of_your_own_is_shown_without_a_question(tmp_path, qtbot):
+def test_custom_scenario_plays_without_a_question(tmp_path, qtbot):
     path = tmp_path / "mine.txt"
     path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
     window = Window(None, "", replay=perform(str(path)), lesson=str(path))

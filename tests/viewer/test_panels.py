@@ -1,4 +1,4 @@
-"""The panels around the topology view, and the preferences of the user."""
+"""The dockable panels and the user preferences."""
 # ruff: noqa: F811
 
 from itertools import count
@@ -25,7 +25,7 @@ LEFT = Qt.MouseButton.LeftButton
 
 @pytest.fixture
 def kept(tmp_path):
-    """Loads the preferences, each time from the same file."""
+    """Return a function that loads the preferences, always from the same file."""
     path = str(tmp_path / "viewer.ini")
     yield lambda: Preferences(QSettings(path, QSettings.Format.IniFormat))
     QApplication.setFont(QFontDatabase.systemFont(QFontDatabase.SystemFont.GeneralFont))
@@ -53,7 +53,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     assert open_panels(again) == {"store"}
 
 
-def test_damaged_preferences_are_ignored(open_window, cluster, kept):
+def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
     memory = kept()
     with open(memory._settings.fileName(), "wb") as file:
         file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
@@ -61,7 +61,7 @@ def test_damaged_preferences_are_ignored(open_window, cluster, kept):
     assert open_panels(window) == {"store"} and window._percent == 100
 
 
-def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
+def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     do(window, qtbot, "set", 2, 34)
     window.docks.show("logs")
     qtbot.waitUntil(lambda: window.logs.columnCount() == 3)
@@ -74,7 +74,7 @@ def test_a_click_on_an_entry_shows_its_frame(window, qtbot):
     assert fields[fields.index("entry 3") + 1] == "set key 2 to 34"
 
 
-def test_a_click_does_not_search_the_whole_history(qtbot, monkeypatch):
+def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     history, read, now_s = Live(CLUSTER, 0), [], count(0, 0.001)
     history.take(one for one in RandomRecording(3).items(900) if isinstance(one, ReceivedFrame))
     item = history.item
@@ -86,7 +86,7 @@ def test_a_click_does_not_search_the_whole_history(qtbot, monkeypatch):
     assert read[0] == 800 and 100 < len(read) < 300
 
 
-def test_a_wrong_filter_says_why_and_changes_nothing(window, qtbot):
+def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
     for name, panel in (("events", window.events), ("frames", window.frames.list)):
         window.docks.show(name)
         panel.line.setText("colour:red")
@@ -99,7 +99,7 @@ def test_a_wrong_filter_says_why_and_changes_nothing(window, qtbot):
     qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
 
 
-def test_the_health_of_nodes_is_also_in_a_recording(window, qtbot, cluster, tmp_path):
+def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     cluster.nodes[3].storage.years = lambda uptime_s: 1
     qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")
     qtbot.waitUntil(lambda: node_fact(window, 3, "app") not in (None, "·"))
@@ -122,10 +122,10 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     assert (message.src, message.seq, message.type) == (mark.src, mark.seq, mark.type)
 
 
-def test_clicks_and_keys_choose_nodes_and_values(window, qtbot):
+def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
     qtbot.mouseClick(window.topology, LEFT, pos=window.topology._points[1].toPoint())
     assert window.topology.selected == 1
-    assert "Node 1 is chosen" in window.topology.accessibleDescription()
+    assert "Node 1 is selected" in window.topology.accessibleDescription()
     window.store.cellClicked.emit(4, 2)
     assert (window.topology.selected, window.form.key.text()) == (3, "4")
     window.store.setFocus()
@@ -137,7 +137,7 @@ def test_clicks_and_keys_choose_nodes_and_values(window, qtbot):
 
 
 def test_screen_readers_get_the_text_of_each_label(window):
-    """Qt gives them the accessible name instead, if there is one."""
+    """An accessible name would replace the label's text for screen readers."""
     assert [one.text() for one in window.findChildren(QLabel) if one.accessibleName()] == []
 
 
@@ -163,7 +163,7 @@ def luminance(colour):
 @pytest.mark.parametrize("panel", [name for name, _, _ in PANELS])
 @pytest.mark.slow
 def test_nothing_is_cut_off_on_a_small_laptop(window, qtbot, panel):
-    """No text and no column, apart from texts that wrap, and lists that scroll."""
+    """No label or column is clipped. Wrapping labels and scrolling lists are exempt."""
     window.resize(1366, 768)
     do(window, qtbot, "set", 2, 34)
     window.docks.show(panel)
@@ -183,12 +183,12 @@ def test_nothing_is_cut_off_on_a_small_laptop(window, qtbot, panel):
 
 
 def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
-    space, title_bar = window.screen().availableSize(), 40  # px, as on usual desktops
+    space, title_bar = window.screen().availableSize(), 40  # px, typical of desktops
     assert window.height() + title_bar <= space.height() and window.width() < space.width()
 
 
 @pytest.mark.slow
-def test_open_panels_have_enough_space_and_tabs_take_turns(window, qtbot):
+def test_open_panels_have_enough_space_and_buttons_switch_tabs(window, qtbot):
     window.resize(1350, 720)
     buttons = dict(zip((name for name, *_ in PANELS), window.docks.buttons, strict=True))
 
@@ -199,7 +199,7 @@ def test_open_panels_have_enough_space_and_tabs_take_turns(window, qtbot):
     for name in ("nodes", "logs", "timeline", "events", "frames"):
         buttons[name].click()
         qtbot.waitUntil(lambda name=name: name in seen())
-        qtbot.wait(300)  # the panels get their sizes
+        qtbot.wait(300)  # lets the panels resize
         sizes = seen()
         assert {"store", name} <= sizes.keys()
         assert all(one.width() >= 500 and one.height() >= 150 for one in sizes.values()), sizes
@@ -213,7 +213,9 @@ def test_open_panels_have_enough_space_and_tabs_take_turns(window, qtbot):
 
 
 @pytest.mark.slow
-def test_light_and_dark_are_two_states(open_window, cluster, kept, monkeypatch):
+def test_theme_toggles_and_follows_the_system_unless_overridden(
+    open_window, cluster, kept, monkeypatch
+):
     def have(scheme):
         hints = SimpleNamespace(colorScheme=lambda: scheme)
         monkeypatch.setattr(theme, "QGuiApplication", SimpleNamespace(styleHints=lambda: hints))

@@ -1,4 +1,4 @@
-"""What is at the pins of simulated nodes: the topology view, and the mouse."""
+"""The peripherals of simulated nodes: how they are drawn, and how the mouse operates them."""
 
 import pytest
 from PyQt6.QtCore import Qt
@@ -33,7 +33,7 @@ def window(open_window, tmp_path, qtbot):  # noqa: F811
 
 
 def areas(window):
-    """{(node, kind): (its middle, the part)}"""
+    """Return {(node id, kind, pin): (hit area, part)}."""
     found = window.topology._parts._areas
     return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in found}
 
@@ -52,7 +52,8 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monk
     def lamp():
         return shown(window, 2, "lamp", 2, "level")
 
-    # A busy host may not paint while a short click lasts, so look at all that the viewer receives.
+    # A busy host may not repaint during a short click, so check every state that the viewer
+    # receives.
     received, read = [], SimulationState.read
     monkeypatch.setattr(
         SimulationState, "read", lambda *how: received.append(read(*how)) or received[-1]
@@ -72,14 +73,14 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monk
     qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
 
 
-def test_a_node_measures_the_value_of_a_slider(window, qtbot):
+def test_app_reads_the_value_of_a_slider(window, qtbot):
     click(window, qtbot, 1, "slider", 34, share=0.25)
     qtbot.waitUntil(lambda: 0.1 < shown(window, 1, "lamp", 13, "level") < 0.4)
     click(window, qtbot, 1, "thermometer", 4, share=0.75)
     qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40)
 
 
-def test_nodes_without_power_have_no_parts_and_a_key_slows_time(window, qtbot):
+def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(window, qtbot):
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 12)
     window.actions_by_name["still"].trigger()

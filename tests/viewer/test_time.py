@@ -1,4 +1,4 @@
-"""The viewer shows the past: keys, the timeline, recordings."""
+"""Playback in the viewer: shortcuts, the timeline and recordings."""
 # ruff: noqa: F811
 
 import pytest
@@ -22,7 +22,7 @@ Key = Qt.Key
 
 @pytest.fixture
 def recorded(window, qtbot, tmp_path):
-    """A window with its recordings in `tmp_path`; the cluster has had a change."""
+    """Return a window that saves recordings in `tmp_path`, after one committed write."""
     window.recordings = tmp_path / "made"
     do(window, qtbot, "set", 2, 34)
     qtbot.wait(500)
@@ -32,7 +32,7 @@ def recorded(window, qtbot, tmp_path):
 
 
 def replayed(qtbot, path):
-    """A window for the recording `path`."""
+    """Open a window for the recording at `path`."""
     window = Window(None, "one", theme.DARK, replay=Replay(Recording(path)))
     qtbot.addWidget(window)
     window.show()
@@ -41,7 +41,7 @@ def replayed(qtbot, path):
     return window
 
 
-def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
+def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
     qtbot.waitUntil(lambda: recorded.topology.past is not None)
     at_ms, before = recorded.player.at_ms, state(recorded.model)
@@ -55,7 +55,7 @@ def test_space_pauses_and_end_goes_back_to_now(recorded, qtbot, cluster):
     assert recorded.player.live and recorded.form.isEnabled() and recorded.topology.past is None
 
 
-def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, cluster):
+def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)
     cluster.revive(1)
@@ -78,7 +78,7 @@ def test_the_timeline_shows_the_leaders_and_a_click_goes_there(recorded, qtbot, 
     assert not recorded.player.live and recorded.player.model.leader() == 1
 
 
-def test_a_click_on_an_event_shows_its_moment(recorded, qtbot):
+def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
     recorded.docks.show("events")
     rows = recorded.events.model
     qtbot.waitUntil(lambda: len(rows.rows) > 3)
@@ -88,7 +88,7 @@ def test_a_click_on_an_event_shows_its_moment(recorded, qtbot):
 
 
 @pytest.mark.slow
-def test_a_recording_is_shown_as_it_was(recorded, qtbot, tmp_path, monkeypatch):
+def test_saved_recording_replays_the_same_state(recorded, qtbot, tmp_path, monkeypatch):
     chosen = iter([str(tmp_path / "one"), str(tmp_path / "one.raftlog"), ""])
     monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_, **options: (next(chosen), ""))
     for _ in range(3):
@@ -99,7 +99,7 @@ def test_a_recording_is_shown_as_it_was(recorded, qtbot, tmp_path, monkeypatch):
     qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
     one.player.go(one.history.first_ms)
     qtbot.waitUntil(lambda: "2" not in test_viewer.column(one, 0))
-    for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # only for live nodes
+    for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # shortcuts that need a live cluster
         qtbot.keyClick(one, key)
     one.player.playing = True
     one.player.change_speed(100)
@@ -128,7 +128,7 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     assert not one.isVisible()
 
 
-def test_the_first_alarm_makes_a_recording(recorded, qtbot):
+def test_only_the_first_alarm_saves_a_recording(recorded, qtbot):
     recorded.history.model.alarms += 1
     notes = lambda: [event.text for event in recorded.model.events if "recorded" in event.text]  # noqa: E731
     qtbot.waitUntil(lambda: bool(notes()))
@@ -138,7 +138,7 @@ def test_the_first_alarm_makes_a_recording(recorded, qtbot):
     assert notes() == [f"alarm: recorded in {path}"] and load_history(path).model.leader() == 1
 
 
-def test_without_a_screen_replay_says_what_else_to_do(monkeypatch, tmp_path):
+def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     monkeypatch.setattr(view, "has_screen", lambda: False)
     ended = CliRunner().invoke(cli.app, ["replay", str(tmp_path / "x")])
     assert ended.exit_code == 1 and "--lines" in ended.stderr

@@ -1,5 +1,4 @@
-"""The topology view of the nodes: texts do not overlap, marks move, and shapes are enough without
-colours."""
+"""The topology view: labels do not overlap, marks move, and shapes do not rely on colour."""
 
 from itertools import combinations
 
@@ -19,7 +18,7 @@ from tests.viewer.test_viewer import open_window  # noqa: F401
 
 
 class Reader(QPainter):
-    """Notes each text that is drawn, and its position."""
+    """A painter that records each text that it draws, and its position."""
 
     def drawText(self, *given):
         box, _, text = given
@@ -31,7 +30,7 @@ class Reader(QPainter):
 
 
 def written(topology):
-    """(text, left, top, width, height) of each text in the topology view."""
+    """Return (text, left, top, width, height) for each text in the topology view."""
     image = QImage(topology.size(), QImage.Format.Format_RGB32)
     reader = Reader(image)
     reader.texts = []
@@ -64,7 +63,7 @@ def test_texts_do_not_overlap_and_are_inside_the_topology_view(
             assert top >= -3 and top + high <= window.topology.height() + 3, one
         for (one, x, y, w, h), (other, u, v, t, s) in combinations(texts, 2):
             common = min(x + w, u + t) - max(x, u), min(y + h, v + s) - max(y, v)
-            # The box of a text is higher than its letters.
+            # A text's bounding box is taller than its glyphs.
             assert common[0] <= 1 or common[1] <= 0.3 * min(h, s), (one, other)
 
 
@@ -74,7 +73,7 @@ def grey(image):
 
 
 @pytest.mark.parametrize("look", [theme.DARK, theme.LIGHT], ids=lambda look: look.name)
-def test_signs_and_roles_differ_without_colours_and_words(qtbot, look):
+def test_marks_and_roles_are_distinguishable_by_shape_alone(qtbot, look):
     assert len({shape for shape, _ in SIGNS.values()}) == len(SIGNS)
     model, screenshots = Model(), {}
     theme.apply(look)
@@ -96,8 +95,8 @@ def test_signs_and_roles_differ_without_colours_and_words(qtbot, look):
 
 
 @pytest.mark.parametrize("is_dead, votes", [(False, 2), (True, 1)])
-def test_the_title_of_a_group_counts_votes_of_live_voters(qtbot, is_dead, votes):
-    """Three of five nodes are no majority, if only one of them has a vote."""
+def test_group_title_counts_live_voters(qtbot, is_dead, votes):
+    """Three of five nodes are not a majority if only one of them is a voter."""
     model = Model()
     for node, leader in enumerate((1, 2, 2, 1, 1), 1):
         model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
@@ -110,7 +109,7 @@ def test_the_title_of_a_group_counts_votes_of_live_voters(qtbot, is_dead, votes)
     assert titles == ["1 of 3 votes, cut off", f"{votes} of 3 votes, cut off"]
 
 
-def test_a_frame_to_one_node_arrives_and_one_to_all_fades():
+def test_unicast_mark_arrives_and_broadcast_mark_fades():
     points = {1: QPointF(0, -100), 2: QPointF(100, 0), 3: QPointF(0, 100)}
     moving = MovingMarks()
     marks = [Mark(0, ACK, 2, 1, 7, 1, False, False), Mark(0, VOTE_REQUEST, 1, None, 8, 1, 0, 0)]

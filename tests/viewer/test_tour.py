@@ -36,7 +36,7 @@ def begin(world, recorder, offers=True):
 
 
 def happens(world, recorder, tour, limit_ms=9000):
-    """Let time pass until there is a new text; False if there is none."""
+    """Run the simulation until the tour's text changes. Return False on timeout."""
     for _ in range(limit_ms // 10):
         world.run(10)
         recorder.live.tick(int(world.now_ms))
@@ -46,7 +46,7 @@ def happens(world, recorder, tour, limit_ms=9000):
 
 
 @pytest.mark.parametrize("nodes", (4, 5, 7))
-def test_every_step_comes_to_its_end(nodes):
+def test_every_step_completes(nodes):
     world = World(seed=4, nodes=nodes)
     recorder = Recorder(world)
     tour = begin(world, recorder)
@@ -65,7 +65,7 @@ def test_every_step_comes_to_its_end(nodes):
     assert len({tuple(values) for values in world.stores().values()}) == 1
 
 
-def test_a_leader_that_was_not_killed_need_not_come_back(world, recorder):
+def test_restart_step_is_skipped_if_the_leader_was_not_killed(world, recorder):
     tour = begin(world, recorder)
     while tour.title != "The leader dies":
         tour.next()
@@ -73,13 +73,13 @@ def test_a_leader_that_was_not_killed_need_not_come_back(world, recorder):
     assert happens(world, recorder, tour) and "choose Kill" in tour.step.text
     assert not happens(world, recorder, tour, 2000)
     tour.next()
-    assert tour.title == "The cluster is split"
+    assert tour.title == "The network is partitioned"
 
 
-def test_a_leader_that_transfers_leadership_is_not_dead(world, recorder):
+def test_leadership_transfer_does_not_complete_a_fault_step(world, recorder):
     tour = begin(world, recorder)
     assert happens(world, recorder, tour)
-    for title in ("The leader dies", "The cluster is split"):
+    for title in ("The leader dies", "The network is partitioned"):
         while tour.title != title:
             tour.next()
         before = tour.model.leader()
@@ -88,11 +88,11 @@ def test_a_leader_that_transfers_leadership_is_not_dead(world, recorder):
         assert tour.model.leader() != before and not tour.moral
 
 
-def test_on_real_boards_the_user_does_it(world, recorder):
+def test_user_must_cause_the_faults_on_real_boards(world, recorder):
     tour = begin(world, recorder, offers=False)
     assert happens(world, recorder, tour)
     tour.next()
-    assert tour.can_do()  # the button for a change is there on real boards, too
+    assert tour.can_do()  # the write button is also offered on real boards
     tour.next()
     assert not tour.can_do()
     world.crash(tour.model.leader())

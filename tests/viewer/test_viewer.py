@@ -1,4 +1,4 @@
-"""The viewer with a DemoCluster: form, tables, problems, and how it ends."""
+"""The viewer against a DemoCluster: the form, the tables, error reporting and shutdown."""
 
 import os
 import signal
@@ -35,7 +35,7 @@ def cluster():
 
 @pytest.fixture
 def open_window(qtbot):
-    """Opens windows that have the focus, and closes their links after the test."""
+    """Yield a function that opens a focused window. Its link is closed after the test."""
     links = []
 
     def opened(port, secret, name="demo", look=theme.DARK, **settings):
@@ -63,7 +63,7 @@ def window(open_window, cluster, qtbot):
 
 
 def column(window, column):
-    """{key: value} in one column of the table of stores."""
+    """Return {key: value} for one column of the Store panel."""
     table = window.store
     heads = [table.verticalHeaderItem(row) for row in range(table.rowCount())]
     cells = [table.item(row, column) for row in range(table.rowCount())]
@@ -71,14 +71,14 @@ def column(window, column):
 
 
 def node_fact(window, node, name):
-    """A fact about a node, from the table of nodes."""
+    """Return the text in the row `name` of the Nodes panel for `node`."""
     window.docks.show("nodes")
     item = window.nodes.item([fact[0] for fact in FACTS].index(name), node - 1)
     return item and item.text()
 
 
 def boxes(window):
-    """The texts of the boxes that are open."""
+    """Return the texts of the open message boxes."""
     return [box.text() for box in window.findChildren(QMessageBox) if box.isVisible()]
 
 
@@ -90,7 +90,7 @@ def fill(window, node, key, *values):
 
 
 def do(window, qtbot, what, key, *values):
-    """Make the change `what` through node 3; return the text of the result."""
+    """Submit the operation `what` through node 3, and return the result text."""
     form = window.form
     form.what.setCurrentText(what)
     fill(window, 3, key, *values)
@@ -100,7 +100,7 @@ def do(window, qtbot, what, key, *values):
     return form.result.text()
 
 
-def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
+def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
     fill(window, "", 2, 34)
     qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
     assert window.form.command.node == 1, "no node named: the leader"
@@ -114,7 +114,7 @@ def test_a_change_by_the_form_shows_in_all_five_columns(window, qtbot):
     qtbot.waitUntil(lambda: said in window.news.text())
 
 
-def test_add_compare_and_what_the_nodes_reject(window, qtbot):
+def test_form_supports_add_and_compare_and_set(window, qtbot):
     assert "committed" in do(window, qtbot, "add", 2, 4)
     assert "rejected" in do(window, qtbot, "set if", 2, 30, 7)
     assert "committed" in do(window, qtbot, "set if", 2, 4, 7)
@@ -127,20 +127,20 @@ def test_add_compare_and_what_the_nodes_reject(window, qtbot):
     [
         ("x", "0", "1", "node", "node must be an integer"),
         ("300", "0", "1", "node", "node 300 is outside 1..223"),
-        ("9", "0", "1", "node", "node 9 has not been heard, only 1, 2, 3, 4, 5"),
+        ("9", "0", "1", "node", "node 9 is unknown; known nodes: 1, 2, 3, 4, 5"),
         ("1", "", "1", "key", "key is missing"),
         ("1", "70000", "1", "key", "an integer of 0 to 65535"),
         ("1", "0", "4000000000", "value", "does not fit into 32 bits"),
     ],
 )
-def test_the_form_explains_what_is_wrong(window, node, index, value, field, words):
+def test_form_highlights_and_explains_an_invalid_field(window, node, index, value, field, words):
     fill(window, node, index, value)
     window.form.submit()
     assert words in window.form.result.text() and window.form.command is None
     assert getattr(window.form, field).property("wrong") and window.form.key.text() == index
 
 
-def test_names_strings_and_a_full_store(open_window, qtbot):
+def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
     with DemoCluster(bytes_max=100, threaded=True) as cluster:
         one = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
@@ -162,9 +162,7 @@ def test_names_strings_and_a_full_store(open_window, qtbot):
             assert words in one.form.result.text() and wrong.property("wrong")
 
 
-def test_a_change_with_indeterminate_result_can_be_repeated_and_is_made_once(
-    window, qtbot, cluster, monkeypatch
-):
+def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster, monkeypatch):
     do(window, qtbot, "set", 0, 1)  # it opens a session
     cluster.network.loses = is_forward
     with monkeypatch.context() as patch:
@@ -178,7 +176,7 @@ def test_a_change_with_indeterminate_result_can_be_repeated_and_is_made_once(
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 
 
-def test_roles_and_values_of_a_dead_node(window, qtbot, cluster):
+def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: "node 2 leads term 2  ·  4 of 5" in window.state.text())
     qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
@@ -192,7 +190,7 @@ def test_roles_and_values_of_a_dead_node(window, qtbot, cluster):
     qtbot.waitUntil(lambda: "node 1 has restarted" in [event.text for event in window.model.events])
 
 
-def test_a_change_after_the_leader_was_killed_goes_to_another_node(window, qtbot, cluster):
+def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster):
     at = window.topology._points[1].toPoint()
     qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
     QApplication.activePopupWidget().close()
@@ -225,7 +223,7 @@ def test_a_wrong_secret_is_reported(open_window, qtbot, cluster):
 
 
 @pytest.mark.slow
-def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
+def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window, qtbot, cluster):
     def app_fails():
         window.model.nodes[4].complaint = "app.py line 6: OSError"
         return "Node 4: app.py line 6: OSError" in window.error_banner.label.text()
@@ -237,7 +235,7 @@ def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     def lose_frames():
         with cluster.lock:
             for node in cluster.nodes.values():
-                node.driver.codec.count += 1  # as if it had sent a frame that nobody heard
+                node.driver.codec.count += 1  # simulates a lost frame
         return "closer to the nodes" in window.error_banner.label.text()
 
     qtbot.waitUntil(lose_frames)
@@ -246,11 +244,11 @@ def test_problems_are_shown_with_what_to_do(window, qtbot, cluster):
     of = cluster_hash(cluster.name).to_bytes(2, "little") + bytes([9])
     batch.add(1, -40, bytes(6), b"\x20\1" + of + bytes(40), 45)
     cluster.inject(bytes(batch.take()))
-    qtbot.waitUntil(lambda: "node 9 speaks version 2" in window.error_banner.label.text())
+    qtbot.waitUntil(lambda: "node 9 uses version 2" in window.error_banner.label.text())
 
 
 def simulated_status():
-    """The StatusMonitor of a demo, and its Subscription."""
+    """Return a StatusMonitor for simulated nodes, and its fake subscription."""
     subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0)
     client = SimpleNamespace(other_versions={}, subscription=subscription)
     return StatusMonitor(
@@ -267,11 +265,11 @@ def test_rejected_frames_are_reported_for_five_seconds():
         reported.append(status.diagnosis())
     assert (
         reported
-        == [""] * 3 + ["The collector rejected frames of this host: slow down"] * 5 + [""] * 4
+        == [""] * 3 + ["The collector rejected frames from this host: slow down"] * 5 + [""] * 4
     )
 
 
-def test_if_a_demo_loses_frames_the_host_is_too_busy():
+def test_frame_loss_in_the_demo_is_blamed_on_a_busy_host():
     status, subscription = simulated_status()
     node = SimpleNamespace(node_id=1, frames=0, missed=0, complaint="")
     for second in range(10):
@@ -280,7 +278,7 @@ def test_if_a_demo_loses_frames_the_host_is_too_busy():
     assert "50 % of the nodes' frames are lost. This host is too busy" in status.diagnosis()
 
 
-def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
+def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
     cluster.network.is_down = True
     qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.error_banner.label.text())
@@ -289,7 +287,7 @@ def test_the_collector_goes_and_comes_back(window, qtbot, cluster, monkeypatch):
     assert any(e.text == "the collector is online again" for e in window.model.events)
 
 
-def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
+def test_closed_collector_port_is_reported(open_window, qtbot, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", 0))
@@ -298,7 +296,7 @@ def test_nobody_at_the_port(open_window, qtbot, monkeypatch):
     qtbot.waitUntil(lambda: "othing is listening" in one.error_banner.label.text())
 
 
-def test_many_frames_at_once_are_not_lost(open_window, qtbot):
+def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
     with DemoCluster(nodes=7, threaded=True) as cluster:
         window = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
@@ -324,7 +322,7 @@ def test_many_frames_at_once_are_not_lost(open_window, qtbot):
         assert window.link.client.frames - frames > 0.8 * len(received) > 20
 
 
-def test_after_a_delay_the_window_does_not_call_nodes_silent(window, qtbot, cluster):
+def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     count = window.history.count
     cluster.sleep(1.8)
     qtbot.waitUntil(lambda: window.history.count > count + 10)

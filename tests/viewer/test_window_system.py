@@ -1,4 +1,4 @@
-"""The window of the demo on a real X server."""
+"""The demo's viewer on a real X server."""
 
 import os
 import subprocess
@@ -26,7 +26,7 @@ with window_of() as (_, window):
 """
 
 
-def test_a_change_typed_into_the_form_is_seen_in_all_columns(tmp_path):
+def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
     from PyQt6.QtGui import QImage
 
     path = tmp_path / "demo.png"
@@ -39,7 +39,7 @@ def test_a_change_typed_into_the_form_is_seen_in_all_columns(tmp_path):
     assert len(colours) > 20, "an empty window has few colours"
 
 
-# The demo, and a user who closes the window or sends a signal after some time.
+# Runs the demo, then closes the window or sends SIGINT after a delay.
 USER = """
 import os, signal, sys
 from PyQt6.QtCore import QTimer
@@ -61,7 +61,7 @@ main.main()
 
 
 @pytest.mark.parametrize("how", ["close", "Ctrl-C"])
-def test_the_demo_ends_with_its_window(how):
+def test_demo_exits_when_its_window_closes(how):
     command = [*SCREEN, "-c", USER, "demo", "--port", "0", how]
     done = subprocess.run(
         command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=WAIT_S

@@ -1,4 +1,4 @@
-"""A web server for the browser of tests."""
+"""A static web server for browser tests."""
 
 import contextlib
 import functools
@@ -15,7 +15,7 @@ class _Silent(http.server.SimpleHTTPRequestHandler):
 
 @contextlib.contextmanager
 def served(folder: Path) -> Iterator[str]:
-    """The address of `folder`, as any web server hands it out."""
+    """Serve `folder` over HTTP, and yield its URL."""
     handler = functools.partial(_Silent, directory=folder)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         thread = threading.Thread(target=server.serve_forever)

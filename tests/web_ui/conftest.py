@@ -1,4 +1,4 @@
-"""One browser for all tests of the page, and an empty page for each."""
+"""Fixtures for browser tests: one browser per module, and a blank page per test."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def chromium():
 
 @pytest.fixture
 def page(chromium):
-    """An empty page, whose errors fail the test."""
+    """Yield a blank page. Any uncaught JavaScript error fails the test."""
     page = chromium.new_page()
     page.set_default_timeout(browsing.WAIT_MS)
     errors = []

@@ -1,4 +1,4 @@
-"""*Install*: boards at a host's USB become a cluster, in a browser."""
+"""The web installer, which turns boards on USB into a cluster."""
 
 import contextlib
 import re
@@ -36,7 +36,7 @@ async def main(cluster):
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
-    """The site, with images that are soon written."""
+    """Build the site, with small firmware images that flash quickly."""
     folder = tmp_path_factory.mktemp("site")
     demo_page.make(folder / "try")
     install_page.make(folder / "install")
@@ -48,7 +48,7 @@ def folder(tmp_path_factory):
 
 @pytest.fixture
 def bench(request, folder, tmp_path):
-    """Boards with nothing on them: three, or as many as the test says."""
+    """Yield blank boards: three, unless the test's parameter gives another count."""
     path = folder / "install" / "images"
     with VirtualBoards(tmp_path / "boards", seed=1) as boards:
         with Bench(boards, getattr(request, "param", 3), path / "official-esp32.bin") as bench:
@@ -58,7 +58,7 @@ def bench(request, folder, tmp_path):
 
 @pytest.fixture
 def usb(bench, page, folder):
-    """Their cables, for a page that has just been opened."""
+    """Connect the boards to a freshly opened installer page by Web Serial."""
     with WebSerial(bench) as usb, served(folder) as address:
         usb.install(page.context)
         page.goto(address + "install/")
@@ -66,7 +66,7 @@ def usb(bench, page, folder):
 
 
 def install(page, usb, name):
-    """Press the button for the board of this `name`; returns what the page says in the end."""
+    """Click Install for the board `name`, and return the page's final message."""
     usb.choice = name
     page.click("#go")
     page.wait_for_selector("#go:enabled")
@@ -74,7 +74,7 @@ def install(page, usb, name):
 
 
 def save(page, path):
-    """Save the cluster file there."""
+    """Download the cluster file to `path`."""
     with page.expect_download() as download:
         page.click("#save")
     download.value.save_as(path)
@@ -86,13 +86,13 @@ def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, tm
     page.check("#with-app")
     page.fill("#source", APP)
     for name in bench.names[:2]:
-        assert "It is up" in install(page, usb, name)
+        assert "The board is up" in install(page, usb, name)
     save(page, file)
     page.reload()
-    page.set_input_files("#old", file)  # a week later
+    page.set_input_files("#old", file)  # as a user who returns later
     page.check("#with-app")
     page.fill("#source", APP)
-    assert "It is up" in install(page, usb, "board3")
+    assert "The board is up" in install(page, usb, "board3")
     assert page.locator("#boards li").all_inner_texts() == ["Node 1 ✓", "Node 2 ✓", "Node 3 ✓"]
     bench.boards.wait_for("board1", "all three are here")
     save(page, file)
@@ -123,23 +123,24 @@ def test_apps_are_compiled_to_the_same_bytes(page, folder):
 
 
 @pytest.mark.parametrize("bench", [1], indirect=True)
-def test_a_chip_with_usb_of_its_own_is_another_device_then(page, bench, folder):
-    """The browser has to be asked for it again, but not each time that it restarts."""
+def test_chip_with_native_usb_must_be_selected_again_after_flashing(page, bench, folder):
+    """It reappears as a new device once, but not after every reset."""
     with WebSerial(bench, OWN_USB) as usb, served(folder) as address:
         usb.install(page.context)
         page.goto(address + "install/")
         page.click("#create")
         usb.choice = "board1"
         page.click("#go")
-        # On a busy host, the page asks before the device is there, and the chooser would be empty.
+        # On a busy host, the page may prompt before the device reappears, and the port chooser
+        # would be empty.
         wait_until(lambda: usb.is_micropython("board1"))
         page.click("#choose")
         page.wait_for_selector("#go:enabled")
-        assert "It is up" in page.inner_text("#result"), page.inner_text("#error")
+        assert "The board is up" in page.inner_text("#result"), page.inner_text("#error")
 
 
 @pytest.mark.parametrize("bench", [1], indirect=True)
-def test_a_board_without_reset_lines_has_buttons(page, usb):
+def test_board_without_reset_lines_is_flashed_with_its_buttons(page, usb):
     page.click("#create")
     usb.cut_reset("board1")
     assert "hold the board's BOOT" in install(page, usb, "board1")
@@ -148,7 +149,7 @@ def test_a_board_without_reset_lines_has_buttons(page, usb):
     page.locator("#log").get_by_text("press RESET").wait_for()
     usb.press_reset("board1")
     page.wait_for_selector("#go:enabled")
-    assert "It is up" in page.inner_text("#result"), page.inner_text("#error")
+    assert "The board is up" in page.inner_text("#result"), page.inner_text("#error")
 
 
 @pytest.mark.parametrize("bench", [1], indirect=True)
@@ -162,16 +163,16 @@ def test_an_adapter_without_high_speed_or_reset_lines_works(page, usb):
     page.locator("#log").get_by_text("press RESET").wait_for()
     usb.press_reset("board1")
     page.wait_for_selector("#go:enabled")
-    assert "It is up" in page.inner_text("#result"), page.inner_text("#error")
+    assert "The board is up" in page.inner_text("#result"), page.inner_text("#error")
 
 
 @pytest.mark.parametrize("bench", [2], indirect=True)
-def test_what_a_board_had_is_there_until_the_page_is_closed(page, usb, bench, tmp_path):
+def test_existing_files_on_a_board_are_offered_for_download(page, usb, bench, tmp_path):
     bench.boards.write_files("board1", {"/main.py": "print('a lamp')"})
     bench.boards.start("board1")
     page.click("#create")
     for name in bench.names:
-        assert "It is up" in install(page, usb, name)
+        assert "The board is up" in install(page, usb, name)
     with page.expect_download() as download:
         page.click("#saved a")
     download.value.save_as(tmp_path / "saved.zip")
@@ -179,21 +180,21 @@ def test_what_a_board_had_is_there_until_the_page_is_closed(page, usb, bench, tm
         assert [name for name in saved.namelist() if name.endswith("/main.py")]
 
 
-# Where cables are pulled, in parts of the bytes that a new board gets: while the page looks what it
-# runs and how it is written, while it is written, and while it gets its files.
+# When to unplug the cable, as fractions of the bytes that a new board receives: during detection,
+# during flashing, and during the file upload.
 CUTS = (0.001, 0.1, 0.2, 0.4, 0.6, 0.8, 0.92, 0.95, 0.98, 0.999)
 
 
 @pytest.mark.parametrize("bench", [1 + len(CUTS)], indirect=True)
-def test_after_a_pulled_cable_the_next_try_completes(page, usb, bench):
+def test_retry_succeeds_after_the_cable_is_unplugged(page, usb, bench):
     page.click("#create")
     first, *others = bench.names
-    assert "It is up" in install(page, usb, first)
+    assert "The board is up" in install(page, usb, first)
     for name, part in zip(others, CUTS, strict=True):
         usb.pull_at(name, int(part * usb.sent(first)))
-        assert "It is up" not in install(page, usb, name)
+        assert "The board is up" not in install(page, usb, name)
         usb.plug(name)
-        assert "It is up" in install(page, usb, name)
+        assert "The board is up" in install(page, usb, name)
         with contextlib.closing(serial.SerialBoard(bench.boards.port(name))) as board:
             assert {"/boot.py", "/main.py", "/config.json"} <= board.files().keys()
         bench.stop(name)
@@ -201,18 +202,18 @@ def test_after_a_pulled_cable_the_next_try_completes(page, usb, bench):
     assert page.locator("#boards li").all_inner_texts() == members
 
 
-def test_without_a_network_it_says_so_and_tries_again(page, folder):
+def test_download_failure_is_reported_and_can_be_retried(page, folder):
     with served(folder) as address:
         page.goto(address + "install/")
         page.context.set_offline(True)
         page.click("#create")
-        page.locator("#error").get_by_text("are you online?").wait_for()
+        page.locator("#error").get_by_text("Check your connection").wait_for()
         page.context.set_offline(False)
         page.click("#create")
         page.locator("#title").wait_for()
 
 
-def test_a_browser_that_cannot_says_so_first(page, folder):
+def test_unsupported_browser_is_reported_up_front(page, folder):
     page.add_init_script("delete Navigator.prototype.serial")
     with served(folder) as address:
         page.goto(address + "install/")

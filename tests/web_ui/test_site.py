@@ -1,4 +1,4 @@
-"""The demo in a browser, as the site has it."""
+"""The in-browser demo, as published on the site."""
 
 import json
 
@@ -50,7 +50,7 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     assert all(url.startswith((address, "blob:" + address)) for url in asked), asked
 
 
-def test_an_app_that_came_with_a_link_runs_after_a_click_only(page, address):
+def test_app_from_a_link_runs_only_after_a_click(page, address):
     page.goto(address)
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.click("#begin")
@@ -63,7 +63,7 @@ def test_an_app_that_came_with_a_link_runs_after_a_click_only(page, address):
     page.evaluate("localStorage.clear()")
     page.goto("about:blank")
     page.goto(link)
-    assert "brought an app" in page.text_content("#brought")
+    assert "contains an app" in page.text_content("#brought")
     page.click("#begin")
     leader(page)
     assert "täglich" in page.input_value("#source") and page.is_visible("#stranger")
@@ -73,7 +73,7 @@ def test_an_app_that_came_with_a_link_runs_after_a_click_only(page, address):
     assert not page.is_visible("#stranger")
 
 
-def test_a_lesson_asks_and_the_past_can_be_seen(page, address):
+def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     page.goto(address + "#lesson=minority_heals")
     page.click("#begin")
     page.get_by_text("Can it commit the write?").wait_for()
@@ -95,14 +95,15 @@ def test_a_lesson_asks_and_the_past_can_be_seen(page, address):
     leader(page, first)
 
 
-def test_nodes_that_an_app_holds_begin_anew(page, address):
+def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
     page.goto(address)
     page.click("#begin")
     leader(page)
     page.click("#tab-app")
-    page.fill("#source", "async def main(cluster):\n    sum(range(10**15))\n")  # no line ends
+    # Blocks within one line.
+    page.fill("#source", "async def main(cluster):\n    sum(range(10**15))\n")
     page.click("#run")
-    page.get_by_text("The nodes start again").wait_for()
+    page.get_by_text("The nodes are restarting").wait_for()
     page.wait_for_selector("body:not(.gone)")
     leader(page)
 

@@ -1,5 +1,4 @@
-"""The web UI of a cluster that lives elsewhere: who may see and change it, and what it says if
-it is away."""
+"""The web UI served by `raftnow web`: access control, writes, and connection loss."""
 
 import asyncio
 import base64
@@ -17,7 +16,7 @@ from tests.waiting import WAIT_S
 
 
 def browsed(script, password=""):
-    """Run `script(browser)`, which has no cookie yet."""
+    """Run `script(browser)` against a server, with a client that has no cookie yet."""
 
     async def main(cluster):
         server = web_server.Server(cluster.cluster, password)
@@ -29,7 +28,7 @@ def browsed(script, password=""):
         asyncio.run(main(cluster))
 
 
-def coded(text):
+def basic_auth(text):
     return {"Authorization": "Basic " + base64.b64encode(text.encode()).decode()}
 
 
@@ -38,20 +37,20 @@ async def status(browser, path="/", **headers):
 
 
 async def socket(browser, **headers):
-    """A WebSocket as a page of ours opens it."""
+    """Open a WebSocket with a same-origin header, as the web UI does."""
     ours = {"Origin": "http://127.0.0.1:%d" % browser.port}
     return await browser.ws_connect("/socket", headers=ours | headers)
 
 
-async def until(screen, is_there):
-    """The first view state in which that is there."""
+async def until(screen, predicate):
+    """Return the first view state that satisfies the predicate."""
     while True:
         view_state = (await screen.receive_json(timeout=WAIT_S)).get("viewState")
-        if view_state and is_there(view_state):
+        if view_state and predicate(view_state):
             return view_state
 
 
-def test_a_change_is_made_and_a_wrong_one_is_explained():
+def test_valid_write_is_applied_and_invalid_commands_are_explained():
     async def script(browser):
         screen = await socket(browser)
         await until(screen, lambda view_state: view_state["keys"])
@@ -67,18 +66,18 @@ def test_a_change_is_made_and_a_wrong_one_is_explained():
         assert "integer" in view_state["notices"][0][1]
         await screen.send_json(["fault", "mute 1"])
         view_state = await until(screen, lambda view_state: view_state["notices"])
-        assert "only simulated nodes" in view_state["notices"][0][1]
+        assert "only inject faults into simulated nodes" in view_state["notices"][0][1]
 
     browsed(script)
 
 
 @pytest.mark.slow
-def test_a_page_is_told_that_the_cluster_is_away():
+def test_unreachable_cluster_is_reported():
     async def script(browser):
         screen = await socket(browser)
         await until(screen, lambda view_state: view_state["title"] == "Node 1 leads")
         browser.cluster.network.is_down = True
-        await until(screen, lambda view_state: view_state["title"] == "No node is heard")
+        await until(screen, lambda view_state: view_state["title"] == "No node is reachable")
         view_state = await until(screen, lambda view_state: view_state["error"])
         assert "no answer from the collector" in view_state["error"]
         browser.cluster.network.is_down = False
@@ -87,7 +86,7 @@ def test_a_page_is_told_that_the_cluster_is_away():
     browsed(script)
 
 
-def test_pages_of_others_neither_see_nor_change_it():
+def test_foreign_hosts_and_origins_are_rejected():
     async def script(browser):
         for host, code in (("evil.example:8000", 403), ("localhost:8000", 200), ("[::1]", 200)):
             assert await status(browser, Host=host) == code
@@ -102,20 +101,20 @@ def test_pages_of_others_neither_see_nor_change_it():
     browsed(script)
 
 
-def test_others_need_the_password(monkeypatch):
+def test_password_is_required_when_set(monkeypatch):
     monkeypatch.setattr(web_server, "GUESS_S", 0.01)
 
     async def script(browser):
         for path in ("/", "/socket", "/page.js"):
             assert await status(browser, path) == 401
         for text, code in (("me:täglich", 401), ("secret", 401), ("me:secret", 200)):
-            assert await status(browser, **coded(text)) == code
+            assert await status(browser, **basic_auth(text)) == code
         await until(await socket(browser), lambda view_state: view_state["nodes"])  # by the cookie
 
     browsed(script, "secret")
 
 
-def test_pages_are_few(monkeypatch):
+def test_number_of_open_pages_is_limited(monkeypatch):
     monkeypatch.setattr(web_server, "PAGES_MAX", 2)
 
     async def script(browser):
@@ -130,14 +129,14 @@ def test_pages_are_few(monkeypatch):
 
 
 @pytest.mark.slow
-def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
+def test_page_shows_a_cluster_and_reconnects_automatically(page, tmp_path):
     port = free_port()
     away = page.get_by_text("does not answer")
     with Demo(file=tmp_path / "cluster.toml") as demo, Link.to(demo.cluster) as link:
         with serving(demo.cluster.path, port) as address:
             page.goto(address + "#app=abc")
             first = leader(page)
-            assert page.is_hidden("#start") and page.is_hidden("#tabs"), "a stranger's"
+            assert page.is_hidden("#start") and page.is_hidden("#tabs"), "the link's app is ignored"
             page.get_by_role("button", name="2: 0. Change it").click()
             page.fill("#value", "34")
             page.keyboard.press("Enter")
@@ -154,7 +153,7 @@ def test_the_page_shows_a_cluster_and_comes_back_by_itself(page, tmp_path):
 
 
 @pytest.mark.slow
-def test_switches_for_a_tablet_are_chosen_and_named(page, tmp_path):
+def test_wall_tiles_can_be_selected_and_named(page, tmp_path):
     with Demo(file=tmp_path / "cluster.toml") as demo, Link.to(demo.cluster) as link:
         with serving(demo.cluster.path, free_port()) as address:
             page.goto(address + "#wall")

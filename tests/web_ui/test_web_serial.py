@@ -1,4 +1,4 @@
-"""The stand-in for `navigator.serial` behaves as a browser's, and leads to boards."""
+"""The fake `navigator.serial` behaves like a browser's, and connects to virtual boards."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def boards(tmp_path):
 
 @pytest.fixture(scope="module")
 def small(tmp_path_factory):
-    """An image that is soon written."""
+    """Return a small firmware image that flashes quickly."""
     path = tmp_path_factory.mktemp("image") / "small.bin"
     path.write_bytes(flash_bench.small_image(IMAGE.read_bytes()))
     return path
@@ -30,7 +30,7 @@ def small(tmp_path_factory):
 
 @pytest.fixture
 def usb(request, page, boards, tmp_path, small):
-    """A WebSerial with two boards, for a page that asks for a port."""
+    """Yield a WebSerial with two boards, installed in a page that requests a port."""
     chip = getattr(request, "param", CP2102)
     (tmp_path / "index.html").write_text("<button id=ask>Ask</button><script>%s</script>" % _PAGE)
     with (
@@ -75,7 +75,7 @@ def _ask(page, usb, choice):
     page.wait_for_function("port")
 
 
-def test_a_browser_reaches_the_boards_that_flash_is_tested_with(page, usb, boards):
+def test_browser_reaches_the_repl_and_bootloader_of_a_board(page, usb, boards):
     assert "SecurityError" in page.evaluate("early")
     _ask(page, usb, None)
     assert page.evaluate("port") == "NotFoundError: No port selected by the user."
@@ -85,7 +85,8 @@ def test_a_browser_reaches_the_boards_that_flash_is_tested_with(page, usb, board
     boards.wait_for("board1", ">>>")
     page.evaluate("port.open({baudRate: 115200})")
     assert "CTRL-B to exit" in page.evaluate(_PROMPT)
-    # DTR and RTS bring it into its bootloader, which answers a SYNC, and back.
+    # DTR and RTS reset it into the bootloader, which answers a SYNC, and then back into the
+    # firmware.
     page.evaluate("reset(port, true)")
     assert "waiting for download" in page.evaluate("talk(port, [], 'download')")
     assert boards.state("board1") == "off"
@@ -126,7 +127,7 @@ def test_a_port_has_the_limits_of_a_real_one(page, usb, boards):
 
 
 @pytest.mark.parametrize("usb", [CH340], indirect=True)
-def test_without_a_serial_number_a_permission_ends_with_the_cable(page, usb):
+def test_unplugging_revokes_permission_for_a_chip_without_serial_number(page, usb):
     _ask(page, usb, "board1")
     page.evaluate("port.open({baudRate: 115200})")
     page.evaluate("() => void (self.lost = said(port.readable.getReader().closed))")

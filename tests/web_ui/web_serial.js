@@ -1,13 +1,13 @@
-// `navigator.serial` as Chromium has it, with the boards of tests/web_ui/web_serial.py at its USB.
-// Runs in a window, before all else. DOOR is the address of that server.
-// The names and texts of errors, and when they come, are those of Chromium's modules/serial.
+// A fake of Chromium's `navigator.serial`, connected to the boards of tests/web_ui/web_serial.py.
+// It runs in each window before any other script. DOOR is the URL of that module's server.
+// Error names, messages and conditions are copied from Chromium's modules/serial.
 
 if (self.isSecureContext) {
   const secret = Symbol();
   const refuse = (name, text) => Promise.reject(new DOMException(text, name));
   const lost = () => new DOMException("The device has been lost.", "NetworkError");
 
-  // Answers to `ask` come in the order of the questions.
+  // A WebSocket connection. Responses to `ask` arrive in request order.
   class Line {
     #socket;
     #waiting = [];
@@ -50,8 +50,8 @@ if (self.isSecureContext) {
     #isOpening = false;
     #isClosing = false;
     #size;
-    #come = []; // what the page has not read
-    #isWanted = false; // more of it, by the page
+    #come = []; // received chunks that the page has not read
+    #isWanted = false; // whether the page has a read pending
     #readable = null;
     #source; // its controller
     #writable = null;
@@ -140,7 +140,7 @@ if (self.isSecureContext) {
       if (this.#isClosing) return refuse("InvalidStateError", "A call to close() is already in progress.");
       this.#isClosing = true;
       try {
-        // Who holds a lock is told so by these.
+        // These calls throw if a stream is still locked.
         if (this.#readable) await this.#readable.cancel();
         if (this.#writable) await this.#writable.abort(new DOMException("The port is closed.", "InvalidStateError"));
         await this.#line?.ask("close").catch(() => {});
@@ -170,7 +170,7 @@ if (self.isSecureContext) {
       request.respond(chunk.length);
     }
 
-    // The cable is out. Until the page closes the port, or the browser does, it stays open.
+    // The cable is unplugged. The port stays open until the page or the browser closes it.
     #lose() {
       this.#isLost = true;
       if (this.#readable) this.#source.error(lost());

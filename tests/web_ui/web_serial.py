@@ -1,13 +1,13 @@
-"""`navigator.serial` for the browser of tests, which leads to the boards of a flash_bench.Bench.
+"""A fake `navigator.serial` for browser tests, connected to the boards of a flash_bench.Bench.
 
     with Bench(boards, 2, image) as bench, WebSerial(bench) as usb:
         usb.install(page.context)
-        usb.choice = "board1"       # what the person picks in the browser's chooser
+        usb.choice = "board1"       # what the user picks in the browser's port chooser
         page.click("#install")
-        usb.pull("board1")          # the cable
+        usb.pull("board1")          # unplug the cable
 
-web_serial.js is the browser's side. It speaks with this one by WebSockets: one for each port that
-is open, and one for each page. DTR and RTS do what they do on boards.
+web_serial.js is the browser side. It connects to this module by WebSockets: one per page, and one
+per open port. DTR and RTS behave as on real boards.
 """
 
 import asyncio
@@ -23,45 +23,47 @@ from aiohttp import WSMsgType, web
 from rigs.virtual.process import CAUSES
 
 SCRIPT = Path(__file__).with_suffix(".js")
-# USB's numbers of the chips that boards have, with the serial number in them.
+# (vendor id, product id, serial number) of common USB-to-serial chips.
 CP2102, CH340 = (0x10C4, 0xEA60, "0001"), (0x1A86, 0x7523, "")
-# An ESP32-S3 with USB of its own: MicroPython takes it from the ROM, and is another device.
+# An ESP32-S3 with native USB. MicroPython replaces the ROM's device with one of another product id.
 OWN_USB, _MICROPYTHON = (0x303A, 0x1001, "the chip's MAC"), 0x4001
-_BAUD = 115200  # of MicroPython, and of what the ROM says
+_BAUD = 115200  # of MicroPython and of the ROM's boot messages
 _ROM = "\r\nrst:0x1 (POWERON_RESET),boot:0x%x (%s)\r\n"
 _IN_LOADER = _ROM % (3, "DOWNLOAD_BOOT(UART0/UART1/SDIO_REI_REO_V2)") + "waiting for download\r\n"
 _IN_FLASH = _ROM % (0x13, "SPI_FAST_FLASH_BOOT")
-_NOTHING = "invalid header: 0xffffffff\r\n"  # in flash; it tries again and again
-_CHANGE_BAUD = b"\xc0\0\x0f\x08\0"  # how that command to the bootloader begins
+_NOTHING = "invalid header: 0xffffffff\r\n"  # printed repeatedly while the flash is empty
+_CHANGE_BAUD = b"\xc0\0\x0f\x08\0"  # prefix of the bootloader's CHANGE_BAUDRATE command
 _READ = 4096
 _STEP_S = 0.05
 
 
 class Plug:
-    """A board's cable: its USB chip, whose lines reset the ESP32 and choose what it runs."""
+    """A board's USB connection, whose control lines reset the ESP32 and select its boot mode."""
 
     def __init__(self, bench, name, usb):
         self.name = name
         self.vendor, self.product, self.number = usb
-        self.token = 0  # a new one each time that it is plugged in; 0: it is not
+        self.token = 0  # new for each connection; 0 while unplugged
         self.can_reset = True
         self.baud = 0
-        self.is_limited = False  # it opens at 115200 baud at most, and has no lines to set
+        self.is_limited = False  # at most 115200 baud, and no control lines
         self.dtr = self.rts = True
-        self.page = None  # the WebSocket of who has it open
-        self.sent = 0  # bytes by pages
-        self.cut_at = None  # of them, then the cable is pulled
+        self.page = None  # the WebSocket of the page that has the port open
+        self.sent = 0  # bytes received from pages
+        self.cut_at = None  # unplug the cable when `sent` reaches this
         self._bench = bench
         self._terminal = None  # the virtual board's, while the port is open
         self._loader = None  # StreamWriter to the bootloader, while that runs
         self._loader_baud = self._next_baud = 0
         self._boots = asyncio.Queue()  # "loader", "flash", or None: held in reset
         self._is_changing = False
-        self._boots_loader = False  # by its own USB, which remembers that
+        self._boots_loader = False  # native USB latches the boot mode
 
     async def run(self, change):
-        """Have the chip do what its lines tell, one after the other. `change(plug, product)` when
-        its USB becomes another device."""
+        """Process the queued resets in order.
+
+        `change(plug, product)` is called when the chip re-enumerates as another USB device.
+        """
         while True:
             mode = await self._boots.get()
             self._is_changing = True
@@ -76,9 +78,9 @@ class Plug:
                 reader, self._loader = await asyncio.open_connection("127.0.0.1", port)
                 self._loader_baud = 0
                 self._pumping = asyncio.create_task(self._pump(reader, self._loader))
-                self._say(_IN_LOADER.encode(), _BAUD)
+                self._emit(_IN_LOADER.encode(), _BAUD)
             elif mode == "flash":
-                self._say(_IN_FLASH.encode(), _BAUD)
+                self._emit(_IN_FLASH.encode(), _BAUD)
                 await asyncio.to_thread(self._bench.start, self.name)
             product = _MICROPYTHON if self._runs() else OWN_USB[1]
             if mode and self.vendor == OWN_USB[0] and self.product != product:
@@ -87,7 +89,7 @@ class Plug:
             starts = self._bench.boards.boots(self.name)
             while mode == "flash" and self._boots.empty():
                 if not self._runs():
-                    self._say(_NOTHING.encode(), _BAUD)
+                    self._emit(_NOTHING.encode(), _BAUD)
                 elif starts != (starts := self._bench.boards.boots(self.name)):
                     if self.product == _MICROPYTHON and not self._was_soft():
                         await change(self, product)
@@ -97,22 +99,25 @@ class Plug:
         return self._bench.boards.state(self.name) == "on"
 
     def _was_soft(self):
-        """The last reset, which leaves USB as it is."""
+        """Return whether the last reset was a soft reset, which keeps USB connected."""
         settings = self._bench.boards.image(self.name).with_name("settings.json")
         return json.loads(settings.read_text())["reset_cause"] == CAUSES["soft"]
 
     def press(self, boot=False):
-        """RESET, while BOOT is held or not."""
+        """Press RESET, with BOOT held if `boot` is true."""
         self._boots.put_nowait("loader" if boot else "flash")
 
     def cut(self):
-        """No power any more."""
+        """Cut the power."""
         self._boots.put_nowait(None)
 
     def signal(self, dtr, rts):
-        """Two transistors: RTS alone holds the chip in reset, DTR alone is the BOOT button. With
-        both, as a port is when it is opened, nothing happens. A chip with USB of its own remembers
-        DTR alone until its next start, and MicroPython there does nothing of all that."""
+        """Set the control lines, and emulate the two-transistor auto-reset circuit.
+
+        RTS alone holds the chip in reset, and DTR alone acts as the BOOT button. Both together, as
+        after opening a port, have no effect. A chip with native USB latches DTR until its next
+        start, and ignores the lines while MicroPython runs.
+        """
         was_reset = self.rts and not self.dtr
         self.dtr = self.dtr if dtr is None else dtr
         self.rts = self.rts if rts is None else rts
@@ -126,7 +131,7 @@ class Plug:
             self._boots_loader = self.dtr and self.vendor == OWN_USB[0]
 
     def open(self, page, baud):
-        """False if another program has it."""
+        """Open the port. Return False if it is unplugged, in use, or cannot do `baud`."""
         if not self.token or self.is_limited and baud > _BAUD:
             return False
         terminal = os.open(self._bench.boards.port(self.name), os.O_RDWR | os.O_NOCTTY)
@@ -142,18 +147,18 @@ class Plug:
         return True
 
     def close(self):
-        """Let go of the port; the board runs on."""
+        """Release the port. The board keeps running."""
         if self._terminal is not None:
             asyncio.get_running_loop().remove_reader(self._terminal)
             os.close(self._terminal)
         self.page = self._terminal = None
 
     async def write(self, data):
-        """What the page sends. In reset, and at another speed, nobody understands it."""
+        """Deliver bytes from the page. They are lost during a reset, or at the wrong baud rate."""
         if self._is_changing:
             return
         if self._loader:
-            self._loader_baud = self._loader_baud or self.baud  # it adapts to the first who speaks
+            self._loader_baud = self._loader_baud or self.baud  # auto-baud on the first bytes
             if self.baud == self._loader_baud:
                 self._loader.write(data)
                 await self._loader.drain()
@@ -168,47 +173,52 @@ class Plug:
 
     def _read(self):
         try:
-            self._say(os.read(self._terminal, _READ), _BAUD)
+            self._emit(os.read(self._terminal, _READ), _BAUD)
         except OSError:  # it was unplugged
             asyncio.get_running_loop().remove_reader(self._terminal)
 
     async def _pump(self, reader, loader):
         while data := await reader.read(_READ):
             if loader is self._loader:
-                self._say(data, self._loader_baud)
-                if self._next_baud:  # that was the answer, which still comes at the old speed
+                self._emit(data, self._loader_baud)
+                if self._next_baud:  # the response was still sent at the old baud rate
                     self._loader_baud, self._next_baud = self._next_baud, 0
 
-    def _say(self, data, baud):
+    def _emit(self, data, baud):
         if self.page and not self.page.closed:
             if baud != self.baud:
                 data = bytes(byte ^ 0xA5 for byte in data)
             _send(self.page, data)
 
 
-def _send(page, said):
-    """In the order of the calls, without waiting for who reads."""
+def _send(page, message):
+    """Send a message to `page` in call order, without waiting for the receiver."""
 
     async def send():
         with contextlib.suppress(ConnectionError):
-            if isinstance(said, bytes):
-                await page.send_bytes(said)
+            if isinstance(message, bytes):
+                await page.send_bytes(message)
             else:
-                await page.send_json(said)
+                await page.send_json(message)
 
     task = asyncio.create_task(send())
     _sending.add(task)
     task.add_done_callback(_sending.discard)
 
 
-_sending = set()  # asyncio forgets tasks that nobody holds
+_sending = set()  # asyncio only holds weak references to tasks
 
 
 class WebSerial:
-    """`usb`: of the chips that connect the boards of `bench`: CP2102, CH340, OWN_USB. All are
-    plugged in.
+    """The server side of the fake `navigator.serial`. All boards start plugged in.
 
-    `choice`: the board that the person picks in the chooser, if it is there; None: closes that.
+    Args:
+        bench: The boards.
+        usb: Their USB chip: CP2102, CH340 or OWN_USB.
+
+    Attributes:
+        choice: The board that the user picks in the port chooser, if it is listed. None cancels the
+            chooser.
     """
 
     def __init__(self, bench, usb=CP2102):
@@ -216,8 +226,8 @@ class WebSerial:
         self._bench = bench
         self._usb = usb
         self._plugs = {}
-        self._granted = set()  # tokens, and USB numbers
-        self._sockets = set()  # WebSockets, and those of pages alone
+        self._granted = set()  # permissions: see _key
+        self._sockets = set()  # all WebSockets; _pages has only the per-page ones
         self._pages = set()
         self._count = 0
         self._loop = asyncio.new_event_loop()
@@ -258,22 +268,22 @@ class WebSerial:
             await socket.close()
         await self._runner.cleanup()
 
-    # --- what a person does ---
+    # --- user actions ---
 
     def install(self, context):
-        """Give the pages of a playwright context `navigator.serial`, from their next address on."""
+        """Add `navigator.serial` to a Playwright context's pages, from their next navigation."""
         context.add_init_script("{ const DOOR = %r;\n%s}" % (self._door, SCRIPT.read_text()))
 
     def plug(self, name):
-        """Put the cable in: the board has power, and starts."""
+        """Plug the cable in, which powers and starts the board."""
         self._do(self._plug(self._plugs[name]))
 
     def pull(self, name):
-        """Pull the cable: the board has no power."""
+        """Unplug the cable, which cuts the board's power."""
         self._do(self._pull(self._plugs[name]))
 
     def cut_reset(self, name):
-        """Have a board without the lines for that: somebody holds BOOT and presses RESET."""
+        """Remove a board's auto-reset circuit, so that it needs the BOOT and RESET buttons."""
         self._plugs[name].can_reset = False
 
     def limit(self, name):
@@ -281,20 +291,20 @@ class WebSerial:
         self._plugs[name].is_limited = True
 
     def press_reset(self, name, boot=False):
-        """The RESET button, while BOOT is held or not."""
+        """Press RESET, with BOOT held if `boot` is true."""
         self._loop.call_soon_threadsafe(self._plugs[name].press, boot)
 
     def sent(self, name):
-        """How many bytes pages have sent to a board."""
+        """Return the number of bytes that pages have sent to a board."""
         return self._plugs[name].sent
 
     def is_micropython(self, name: str) -> bool:
-        """Return whether a chip with USB of its own has appeared as MicroPython's device."""
+        """Return whether a chip with native USB has enumerated as MicroPython's device."""
         plug = self._plugs[name]
         return plug.product == _MICROPYTHON and bool(plug.token)
 
     def pull_at(self, name, count):
-        """Pull the cable when pages have sent so many bytes to the board, and not one more."""
+        """Unplug the cable after pages have sent exactly `count` bytes to the board."""
         self._plugs[name].cut_at = count
 
     async def _plug(self, plug):
@@ -314,16 +324,16 @@ class WebSerial:
     def _appear(self, plug):
         self._count += 1
         plug.token = self._count
-        self._tell("connect", plug)
+        self._notify("connect", plug)
 
     async def _vanish(self, plug):
-        self._tell("disconnect", plug)
+        self._notify("disconnect", plug)
         page = plug.page
         plug.close()
         if page and plug.number:
             _send(page, {"lost": True})
         elif page:
-            await page.close()  # there is no permission any more
+            await page.close()  # the permission is revoked
         self._granted.discard(plug.token)
         plug.token = 0
         await asyncio.to_thread(self._bench.boards.unplug, plug.name)
@@ -331,8 +341,11 @@ class WebSerial:
     # --- the browser's side ---
 
     def _key(self, plug):
-        """What a permission is for. One for a chip with a serial number stays, and many have the
-        same: it is for all of them."""
+        """Return the identity to which a permission applies.
+
+        A permission for a chip with a serial number persists, and covers all chips with that
+        number.
+        """
         if not plug.number:
             return plug.token
         number = plug.name if plug.vendor == OWN_USB[0] else plug.number
@@ -344,7 +357,7 @@ class WebSerial:
     def _plugged(self):
         return [plug for plug in self._plugs.values() if plug.token]
 
-    def _tell(self, event, plug):
+    def _notify(self, event, plug):
         if self._key(plug) in self._granted:
             for page in self._pages:
                 _send(page, {"event": event, "plug": self._about(plug)})
@@ -407,7 +420,7 @@ class WebSerial:
         return page
 
     async def _write(self, plug, data):
-        """False if the cable is out."""
+        """Forward `data` to the board. Return False if the cable was unplugged."""
         end = len(data) if plug.cut_at is None else plug.cut_at - plug.sent
         plug.sent += len(data[:end])
         await plug.write(data[:end])

@@ -1,13 +1,13 @@
-"""The demo: simulated nodes in real time, on any computer.
+"""The demo: simulated nodes running in real time, without hardware.
 
-demo.py          runs them in a thread, at a UDP port; only this file has threads and sockets
-running_demo.py  tells other commands whether a demo runs, and where
-world.py         the nodes of the simulator, with a clock that follows the real one
-collector.py     connects the nodes with hosts, and passes on clicks: buttons, power, speed
+demo.py          runs the nodes in a thread, behind a UDP port
+running_demo.py  lets other commands detect and find a running demo
+world.py         the simulator's world, with a clock that follows real time
+collector.py     bridges the nodes to hosts, and forwards controls: buttons, power, speed
 apps.py          runs the user's app on each node
-app_output.py    shows what these apps print
-fake_chip.py     the modules and pins that an app finds; fakes/ has `machine` and others
-gateway.py       Wi-Fi and the MQTT broker of a home
-bugs.py          a node with a bug, for lessons
-browser_demo.py  all of this in a browser; browser_aes.py has its AES
+app_output.py    merges and prints the apps' output
+fake_chip.py     the modules and pins available to an app; fakes/ has `machine` and others
+gateway.py       simulated Wi-Fi and settings for the MQTT gateway
+bugs.py          a demo with one deliberately buggy node, for teaching
+browser_demo.py  the demo in a browser; browser_aes.py is its AES backend
 """

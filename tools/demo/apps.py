@@ -1,7 +1,7 @@
 """Runs an app on a simulated node.
 
-The rules are in firmware.apps.runner. This module is their platform on CPython: each run has
-its own asyncio loop, with the clock of the simulated world, and its own fake chip.
+The app life cycle is implemented in firmware.apps.runner. This module is its Platform for CPython:
+each run has its own fake chip, and its own asyncio loop on the simulated clock.
 """
 
 import asyncio
@@ -14,12 +14,12 @@ from traceback import walk_tb
 from raftnow.firmware.apps.runner import BLOCKED, Platform, Run, Runner
 from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset, Unstoppable
 
-STEP_MS = 10  # an app runs this often, as in firmware.node
-_ROUNDS = 8  # the asyncio loop runs at most so many times in a turn
+STEP_MS = 10  # interval at which an app is scheduled, as in firmware.node
+_ROUNDS = 8  # maximum number of asyncio loop iterations per step
 
 
 class Loop(asyncio.BaseEventLoop):
-    """An asyncio loop with the clock `now_s()`. It never waits: `step` does what is due."""
+    """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
 
     def __init__(self, now_s: Callable[[], float]):
         super().__init__()
@@ -28,7 +28,7 @@ class Loop(asyncio.BaseEventLoop):
         self._is_idle = False
 
     def select(self, timeout):
-        """asyncio calls this to wait for files and sockets."""
+        """Act as the selector: instead of waiting for I/O, stop the loop and note if it is idle."""
         self._is_idle = timeout != 0
         self.stop()
         return ()
@@ -40,7 +40,7 @@ class Loop(asyncio.BaseEventLoop):
         pass
 
     def step(self) -> None:
-        outer = asyncio._get_running_loop()  # in a browser, all of this runs inside a loop
+        outer = asyncio._get_running_loop()  # in a browser, another loop is already running
         asyncio._set_running_loop(None)
         try:
             for _ in range(_ROUNDS):
@@ -63,30 +63,33 @@ class SimulatedPlatform(Platform):
         self._node = node
         self._runner: Runner | None = None
         self._is_boot = True
-        self._own: dict[str, bytes] = {}  # the node's own app when the runner was made
+        self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
         self._sources: dict[str, bytes] = {}
-        self._loop: Loop  # set by open(), like the next one
+        self._loop: Loop  # set by open(), as is _modules
         self._modules: Modules
 
     @property
     def _chip(self) -> FakeChip:
-        """The chip, between open() and close()."""
+        """The chip. Only valid between open() and close()."""
         assert self.chip is not None
         return self.chip
 
     def parts(self) -> list[dict]:
-        """The lamps, buttons and the like at the pins that the app uses, by pin."""
+        """Return the peripherals (lamps, buttons, ...) that the app uses, sorted by pin."""
         parts = {} if self.chip is None else self.chip.parts
         return [parts[pin] for pin in sorted(parts)]
 
     def touched(self, pin: int) -> None:
-        """A person has changed something at this pin."""
+        """Notify the app that the user changed the input at `pin`."""
         if self.chip is not None:
             self.chip.touched(pin)
 
     def step(self, own: dict[str, bytes]) -> None:
-        """Run the app for a moment: the one that came by radio, or else the node's `own`,
-        {module: source}, whose first module has `main`."""
+        """Run one step of the deployed app, or else of the node's built-in app.
+
+        Args:
+            own: The built-in app as {module name: source}. Its first module defines `main`.
+        """
         runner = self._current_runner(own)
         if runner is None or not (runner.run or runner.start_if_due()):
             return
@@ -111,11 +114,11 @@ class SimulatedPlatform(Platform):
         self._runner, self._is_boot = None, True
 
     def _current_runner(self, own: dict[str, bytes]) -> Runner | None:
-        """The Runner of the app that has to run, once the previous app has ended."""
+        """Return the Runner to step. It is replaced only after the previous app has stopped."""
         driver, runner = self._node.driver, self._runner
         if runner is not None:
             if own != self._own and not driver.apps.runs:
-                runner.retire()  # the node's own app was edited in the browser
+                runner.retire()  # the built-in app was edited in the browser
             if runner.run or not runner.is_replaced():
                 return runner
         self._own, self._runner = own, None
@@ -129,12 +132,12 @@ class SimulatedPlatform(Platform):
         return self._runner
 
     def _run_tasks(self, run: Run) -> None:
-        """Give the callbacks and tasks one turn. Raises Reset."""
+        """Run the pending callbacks and tasks once. Raises Reset if the app resets the node."""
         with self._counting_lines():
             try:
                 run.cluster.call_back()
                 self._loop.step()
-            except BaseException as error:  # from a callback, or from the handler of a pin or timer
+            except BaseException as error:  # from a callback, or from a pin or timer handler
                 run.fail(error, self.classify(error))
         if self._chip.interrupts:
             run.fail(Blocked(), BLOCKED)  # the app may have caught it
@@ -148,7 +151,7 @@ class SimulatedPlatform(Platform):
         finally:
             sys.settrace(before)
 
-    # The methods of Platform.
+    # Platform interface.
 
     def load(self, number: int) -> list[str]:
         self._sources = self._node.modules() if number else self._own
@@ -227,4 +230,4 @@ class SimulatedPlatform(Platform):
         if time_ms:
             self._node.world.sleep(self._node.id, max(0, operator.index(*time_ms)))
         else:
-            self._node.world.kill(self._node.id)  # only a person wakes it up
+            self._node.world.kill(self._node.id)  # sleeps until the user restarts it

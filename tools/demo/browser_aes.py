@@ -1,31 +1,33 @@
-"""MicroPython's module `cryptolib` for a browser, where `cryptography` cannot be installed. Its AES
-is the JavaScript package @noble/ciphers, which host_ui/web_ui/worker.js has loaded."""
+"""MicroPython's `cryptolib` for the browser, where `cryptography` cannot be installed.
+
+It uses the JavaScript package @noble/ciphers, which host_ui/web_ui/python.js loads.
+"""
 
 import sys
 
-import noble_aes  # written in JavaScript
+import noble_aes  # a JavaScript module
 from pyodide.ffi import to_js
 
 _ECB = 1
 
 
-class aes:  # noqa: N801  MicroPython writes it so
-    """AES with `key`. `mode`: 1 (ECB), or 2 (CBC, for one call, with `iv` of 16 bytes)."""
+class aes:  # noqa: N801  MicroPython's name
+    """An AES cipher. `mode` is 1 (ECB) or 2 (CBC, single use, with a 16-byte `iv`)."""
 
     def __init__(self, key, mode, iv=b""):
         self._key = to_js(bytes(key))
-        self._start = None if mode == _ECB else to_js(bytes(iv))
+        self._iv = None if mode == _ECB else to_js(bytes(iv))
 
     def encrypt(self, data, out):
         """Encrypt `data`, a multiple of 16 bytes, into `out`, which may be the same buffer."""
-        out[: len(data)] = self._turned("encrypt", data)
+        out[: len(data)] = self._crypt("encrypt", data)
 
     def decrypt(self, data, out):
-        """Decrypt `data` into `out`, as `encrypt`."""
-        out[: len(data)] = self._turned("decrypt", data)
+        """Decrypt `data` into `out`, with the same constraints as `encrypt`."""
+        out[: len(data)] = self._crypt("decrypt", data)
 
-    def _turned(self, way, data):
-        return noble_aes.turn(way, self._key, self._start, to_js(bytes(data))).to_bytes()
+    def _crypt(self, direction, data):
+        return noble_aes.turn(direction, self._key, self._iv, to_js(bytes(data))).to_bytes()
 
 
 sys.modules["cryptolib"] = sys.modules[__name__]

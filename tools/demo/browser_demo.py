@@ -1,7 +1,6 @@
-"""The demo in a browser: nodes, collector and viewer in one thread, without sockets.
+"""The in-browser demo: nodes, collector and presenter in one thread, without sockets.
 
-host_ui/web_ui/worker.js loads AES first (browser_aes.py), and then calls `BrowserDemo.step` again
-and again.
+host_ui/web_ui/worker.js first loads AES (browser_aes.py), then calls `BrowserDemo.step` repeatedly.
 """
 
 import json
@@ -20,23 +19,27 @@ from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.world import LiveWorld
 
 NODES = 5
-SEED = 7  # with a fixed seed, the whole class sees the same first leader
+SEED = 7  # fixed, so that everyone in a classroom sees the same first leader
 REFRESH_S = 0.04
 EXAMPLES = ("lamp", "rainbow", "blink", "buzzer", "thermostat")
 
 
 class End:
-    """One of the two `ends` of a cable. It works like a UDP socket."""
+    """One end of an in-memory datagram pipe, with the interface of a UDP socket.
+
+    Args:
+        ends: The list shared by both ends, to which this one adds itself.
+    """
 
     def __init__(self, ends: list["End"]):
         self._ends = ends
-        self._came: deque[bytes] = deque()
+        self._received: deque[bytes] = deque()
         ends.append(self)
 
     def recvfrom(self, size: int) -> tuple[bytes, str]:
-        if not self._came:
+        if not self._received:
             raise BlockingIOError
-        return self._came.popleft(), ""
+        return self._received.popleft(), ""
 
     def sendto(self, datagram: bytes, address: str) -> None:
         self.send(datagram)
@@ -44,11 +47,11 @@ class End:
     def send(self, datagram: bytes) -> None:
         for end in self._ends:
             if end is not self:
-                end._came.append(bytes(datagram))
+                end._received.append(bytes(datagram))
 
 
 class BrowserDemo:
-    """Simulated nodes, and the data for the web UI that shows them."""
+    """A simulated cluster that produces view states for the web UI."""
 
     def __init__(self) -> None:
         self._printed: list[str] = []
@@ -64,20 +67,19 @@ class BrowserDemo:
         self._refresh_s = 0.0
 
     def about(self) -> str:
-        """What the web UI needs at its start, as JSON."""
+        """Return the web UI's static information (lessons and example apps) as JSON."""
         folder = ROOT / "examples"
         examples = {name: (folder / (name + ".py")).read_text("utf-8") for name in EXAMPLES}
         return json.dumps({"name": "", "lessons": LESSONS, "examples": examples})
 
     def step(self) -> str:
-        """Let time pass; returns the state of the nodes as JSON, or "" if it is too early for
-        that."""
+        """Advance the simulation. Return the view state as JSON, or "" if none is due yet."""
         now_s = time.monotonic()
         self.world.advance(now_s)
         self._collector.advance(now_s)
         self._output.step(now_s)
         self._live.follow(self._link, self._link.now_ms())
-        self._link.client.finished()  # empties the list; the web UI looks at its commands itself
+        self._link.client.finished()  # drain the list; the presenter tracks its own commands
         if now_s < self._refresh_s:
             return ""
         self._refresh_s = now_s + REFRESH_S
@@ -86,20 +88,19 @@ class BrowserDemo:
         return json.dumps(self._presenter.view_state() | {"printed": printed})
 
     def execute(self, command: str) -> None:
-        """Carry out a command of the web UI, as JSON."""
-        name, *how = json.loads(command)
+        """Execute a JSON-encoded command from the web UI."""
+        name, *args = json.loads(command)
         if name == "run":
             self.world.own_app = {}
-            self.world.run(2 * STEP_MS)  # so that the same app starts again
-            self.world.own_app = {"app": how[0].encode()}
+            self.world.run(2 * STEP_MS)  # lets the app stop, so that an unchanged app restarts
+            self.world.own_app = {"app": args[0].encode()}
         else:
-            self._presenter.execute((name, *how))
+            self._presenter.execute((name, *args))
 
 
 def perform(name: str) -> History:
-    """Play a lesson."""
-    from raftnow.tools.sim.scenario import (
-        perform,  # later, as the import would delay the first view state
-    )
+    """Run the scenario of the lesson `name`, and return its history."""
+    # Imported lazily, so that it does not delay the first view state.
+    from raftnow.tools.sim.scenario import perform
 
     return perform(name)

@@ -1,5 +1,7 @@
-"""The demo with a broken node, for lessons. Its firmware has a bug that other systems once had.
-Faults that make the bug visible happen again and again."""
+"""A demo with one deliberately buggy node, for teaching.
+
+The bugs are ones that other systems have had. The demo repeatedly injects faults that expose them.
+"""
 
 import contextlib
 import importlib
@@ -17,21 +19,27 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.sim.mutants import MutatedSources, read_catalogue
 
-NODE = 3  # the broken one
-CALM_S = 3  # the cluster works for this long before each try
-BURST = 14  # changes that a client sends without waiting
+NODE = 3  # id of the buggy node
+CALM_S = 3  # fault-free time before each attempt
+BURST = 14  # writes that a client sends without waiting for results
 WAIT_S = 10
 MUTANTS = Path(__file__).with_name("bugs.txt")
-# The broken node has its own copies of these packages.
+# The buggy node imports its own copies of these packages.
 COPIED = ("raftnow.raft.", "raftnow.firmware.", "raftnow.tools.sim.", "raftnow.tools.demo.")
 SOON = {"election_min_ms": 150, "election_max_ms": 160}  # it campaigns before the others
 
 
 @dataclass(frozen=True)
 class Bug:
-    """`says`: what the node does wrong. `property`: the rule of Raft that this breaks. `mutants`:
-    the changes to the firmware, by their names in bugs.txt. `show(scene)` causes faults
-    that make the bug visible. `settings`: of the node."""
+    """A bug, and how to expose it.
+
+    Attributes:
+        says: What the node does wrong, as shown to the user.
+        property: The Raft invariant that it violates.
+        mutants: The firmware patches, by their names in bugs.txt.
+        show: Called with a BugControls to inject the faults that expose the bug.
+        settings: Configuration overrides for the node.
+    """
 
     says: str
     property: str
@@ -40,7 +48,7 @@ class Bug:
     settings: dict = field(default_factory=dict)
 
     def node_class(self):
-        """The class of a node with this bug."""
+        """Return a LiveNode class whose firmware has this bug."""
         texts = {}
         for mutant in read_catalogue(MUTANTS):
             if mutant.name in self.mutants:
@@ -51,7 +59,7 @@ class Bug:
 
 @contextlib.contextmanager
 def _separate_imports(texts: dict[str, str]) -> Iterator[None]:
-    """Import fresh copies of a simulated node's modules, with `texts` instead of those files."""
+    """Import fresh copies of a simulated node's modules, with sources overridden by `texts`."""
     hook = MutatedSources(texts)
     originals = _unload()
     sys.meta_path.insert(0, hook)
@@ -73,7 +81,7 @@ def _unload() -> dict[str, ModuleType]:
 
 
 class BugControls:
-    """What a bug's `show` can do to the nodes of `cluster`; `link` is a client."""
+    """The operations with which `Bug.show` drives `cluster`, through the client `link`."""
 
     def __init__(self, cluster, link, ended):
         self.cluster = cluster
@@ -86,18 +94,20 @@ class BugControls:
         self.link.run(self._ended.is_set, seconds)
 
     def other_leader(self):
-        """Let a node lead that is not the broken one, and return it."""
+        """Ensure that a node other than the buggy one is leader, and return its id."""
         leader = self.link.wait_leader(WAIT_S)
-        if leader == NODE:  # with its bug, it may never hand over
+        if leader == NODE:  # its bug may prevent a leadership transfer
             self.simulated.kill(NODE)
             leader = self.link.wait_leader(WAIT_S, other_than=NODE)
             self.simulated.start(NODE)
-        self.pause(0.5)  # until the viewer has asked all nodes for their state
+        self.pause(0.5)  # lets the viewer poll the state of all nodes
         return leader
 
     def elected_leader(self):
-        """Let another node lead that has the vote of the broken one, and return it. When it is
-        elected, so few nodes have power that it needs that vote."""
+        """Elect a new leader with the buggy node's vote, and return its id.
+
+        Enough nodes are powered off during the election that the candidate needs that vote.
+        """
         leader = self.other_leader()
         successor, *others = (node for node in self.nodes if node not in (NODE, leader))
         off = others[: (len(self.nodes) - 1) // 2]
@@ -112,19 +122,19 @@ class BugControls:
         self.link.set(node, 0, value, WAIT_S)
 
     def repair(self):
-        """End whatever an earlier try has left: split groups, and nodes without power."""
+        """Undo the previous attempt's faults: heal partitions and power all nodes on."""
         self.simulated.heal()
         state = self.simulated.state
         for node in [node for node, parts in state.nodes.items() if parts is None] if state else []:
             self.simulated.start(node)
 
     def restart(self):
-        """Switch the broken node off and on."""
+        """Power-cycle the buggy node."""
         self.simulated.kill(NODE)
         self.simulated.start(NODE)
 
     def halves(self, leader):
-        """The nodes without the bug, in two groups, the one with `leader` first."""
+        """Split the correct nodes into two groups. The first contains `leader`."""
         others = [node for node in self.nodes if node not in (NODE, leader)]
         half = (len(self.nodes) - 1) // 2
         return [leader] + others[: half - 1], others[half - 1 :]
@@ -140,13 +150,15 @@ def _leader_dies(scene):
 
 def _reboots(scene):
     scene.elected_leader()
-    scene.pause(2.5)  # the viewer asks each node for its state every two seconds
+    scene.pause(2.5)  # the viewer polls each node's state every two seconds
     scene.restart()
 
 
 def _loses_a_write(scene):
-    """The broken node and a majority get a write. It restarts, and then forms a majority with the
-    nodes that never got the write."""
+    """Commit a write on a bare majority that includes the buggy node.
+
+    That node then restarts, and forms a majority with the nodes that never received the write.
+    """
     leader = scene.other_leader()
     with_it, without = scene.halves(leader)
     scene.simulated.part([with_it + [NODE], without])
@@ -158,9 +170,12 @@ def _loses_a_write(scene):
 
 
 def _inherits_much(scene):
-    """The leader hears only the broken node. It appends more entries than fit into a frame, and is
-    cut off. Now only the broken node can get a majority, so it leads next. It sends its old
-    entries to the others, frame by frame."""
+    """Make the buggy node a leader that has to replicate many entries of an earlier term.
+
+    The leader, which only reaches the buggy node, appends more entries than fit in a frame and is
+    then isolated. Only the buggy node can now win an election. It sends the old entries frame by
+    frame.
+    """
     leader = scene.other_leader()
     others = [node for node in scene.nodes if node not in (leader, NODE)]
     with contextlib.ExitStack() as stack:
@@ -173,15 +188,18 @@ def _inherits_much(scene):
             for link in links:
                 link.client.set(leader, 0, "a long text" * 9, link.now_ms())
                 link.flush()
-        scene.pause(0.15)  # not longer, or the leader notices that it has no majority
+        scene.pause(0.15)  # any longer, and the leader notices that it has lost its quorum
         scene.simulated.part([[leader], [NODE, *others[1:]]])
         scene.link.wait_leader(WAIT_S, other_than=leader)
         scene.pause(1)
 
 
 def _answers_alone(scene):
-    """The broken node leads, and is cut off together with one follower. The others elect a new
-    leader, which writes. Then a client reads through the follower that was cut off."""
+    """Read from a stale leader.
+
+    The buggy node leads, and is partitioned off with one follower. The others elect a new leader
+    and commit a write. A client then reads through the partitioned follower.
+    """
     if scene.link.wait_leader(WAIT_S) != NODE:
         scene.link.transfer(NODE, WAIT_S)
     follower, *others = (node for node in scene.nodes if node != NODE)
@@ -210,7 +228,7 @@ BUGS = {
         _reboots,
     ),
     "lost-writes": Bug(
-        "says that its log is on flash, but saves nothing",
+        "reports its log as durable, but never writes it to flash",
         "leader completeness",
         ("entries are not persisted",),
         _loses_a_write,
@@ -220,11 +238,11 @@ BUGS = {
         "commit rule",
         ("an old term is committed by counting",),
         _inherits_much,
-        # So it sends one frame at a time; else it would send all of them at once.
+        # Limit it to one frame at a time; otherwise it would send all entries at once.
         SOON | {"airtime_percent": 1, "rate": "far"},
     ),
     "stale-read": Bug(
-        "goes on as leader when it is cut off, and answers reads without asking the others",
+        "stays leader when it is partitioned off, and answers reads without a quorum",
         "linearizable reads",
         ("a read needs no majority", "a leader without a quorum stays leader"),
         _answers_alone,
@@ -239,7 +257,7 @@ BUGS = {
 
 
 class BrokenDemo(Demo):
-    """A Demo in which node NODE has the bug with the name `bug`, and shows it again and again."""
+    """A Demo in which node NODE has `bug`, a key of BUGS, and repeatedly exposes it."""
 
     def __init__(self, bug: str, nodes: int = 5, **options):
         if nodes < 5:
@@ -264,9 +282,8 @@ class BrokenDemo(Demo):
         with Link.to(self.cluster) as link:
             scene = BugControls(self.cluster, link, self._shown)
             while not self._shown.is_set():
-                with contextlib.suppress(
-                    LinkError
-                ):  # the bug itself may stop the cluster: try again
+                # The bug itself may stall the cluster: try again.
+                with contextlib.suppress(LinkError):
                     scene.repair()
                     scene.pause(CALM_S)
                     self.bug.show(scene)

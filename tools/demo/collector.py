@@ -1,4 +1,4 @@
-"""The collector of the demo: the firmware's own, which also passes on what people do to nodes."""
+"""The demo's collector: the firmware's collector, extended with simulation controls."""
 
 import json
 import os
@@ -11,21 +11,15 @@ from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.demo.world import LiveWorld
 
-_RSSI = -50  # dBm: the nodes lie around the collector
+_RSSI = -50  # dBm: the nodes are close to the collector
 _TICKS_MAX = 0x3FFFFFFF
-_WAITING_MAX = 1000  # frames that wait until the collector runs again
-_ACTIONS = (
-    "kill",
-    "start",
-    "set_input",
-    "part",
-    "heal",
-    "run_at",
-)  # methods of LiveWorld for people
+_WAITING_MAX = 1000  # frames buffered between two steps of the collector
+# The methods of LiveWorld that a client may call.
+_ACTIONS = ("kill", "start", "set_input", "part", "heal", "run_at")
 
 
 class CollectorRadio:
-    """The collector's radio in `world`, with the methods of firmware.radio.espnow.EspNowRadio."""
+    """The collector's radio in `world`, with the interface of firmware.radio.espnow.EspNowRadio."""
 
     def __init__(self, world: LiveWorld):
         self.frame = bytearray(FRAME_MAX)
@@ -56,8 +50,13 @@ class CollectorRadio:
 
 
 class SimulatedCollector(Collector):
-    """The collector of `cluster`, whose nodes are in `world`. `udp` has recvfrom(size) and
-    sendto(datagram, address), which never wait."""
+    """A collector for simulated nodes.
+
+    Args:
+        cluster: The cluster's configuration.
+        world: The world in which the nodes run.
+        udp: A non-blocking socket, or any object with recvfrom(size) and sendto(datagram, address).
+    """
 
     signed = (*Collector.signed, ACT)
 
@@ -65,11 +64,15 @@ class SimulatedCollector(Collector):
         names = [cluster_hash(cluster.network_name)]
         super().__init__(CollectorRadio(world), udp, cluster.discovery_key, names, os.urandom)
         self._world = world
-        self._shown: tuple[dict, float] | None = None  # the nodes and the speed, as last sent
+        self._shown: tuple[dict, float] | None = None  # (peripherals, speed) as last sent
         self._show_at_s = 0.0
 
     def advance(self, now_s: float) -> None:
-        """Do what is due. `now_s`: the caller's clock, as that of the world may stand still."""
+        """Bridge pending frames, and send the simulation state if it has changed or is due.
+
+        Args:
+            now_s: The caller's clock, needed because simulated time may be stopped.
+        """
         self.step(int(self._world.now_ms))
         nodes, speed = self._world.parts(), self._world.speed
         if now_s >= self._show_at_s or (nodes, speed) != self._shown:
@@ -83,16 +86,16 @@ class SimulatedCollector(Collector):
 
     def _subscribe(self, subscriber, stays, now_ms):
         if subscriber not in self._subscribers:
-            self._show_at_s = 0.0  # so it gets the state of the nodes at once
+            self._show_at_s = 0.0  # send the state to a new subscriber immediately
         super()._subscribe(subscriber, stays, now_ms)
 
-    def _handle(self, kind, said, subscriber, now_ms):
+    def _handle(self, kind, payload, subscriber, now_ms):
         if kind != ACT:
-            super()._handle(kind, said, subscriber, now_ms)
-        elif subscriber in self._subscribers:  # else an attacker may play back an old datagram
+            super()._handle(kind, payload, subscriber, now_ms)
+        elif subscriber in self._subscribers:  # otherwise an attacker could replay an old datagram
             try:
-                action, *how = json.loads(bytes(said))
+                action, *args = json.loads(bytes(payload))
                 if action in _ACTIONS:
-                    getattr(self._world, action)(*how)
+                    getattr(self._world, action)(*args)
             except (KeyError, TypeError, ValueError):
-                pass  # no client of ours sends that
+                pass  # malformed: our clients never send this

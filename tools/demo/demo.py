@@ -1,9 +1,10 @@
-"""Runs a cluster of simulated nodes in a thread, at a UDP port.
+"""Runs a cluster of simulated nodes in a thread, behind a UDP port.
 
     with Demo(nodes=5) as demo, Link.to(demo.cluster) as link:
         link.wait_leader(10)
 
-Only this file of tools.demo has threads, sockets and files.
+The thread, the socket and the cluster file are kept here, so that the simulation itself also runs
+in a browser.
 """
 
 import contextlib
@@ -26,7 +27,11 @@ STEP_S = 0.005
 
 
 def bound(port: int) -> socket.socket:
-    """A socket at UDP `port` of this computer; 0: any free port. Raises DemoError."""
+    """Return a non-blocking UDP socket bound to `port` on loopback, or to any free port for 0.
+
+    Raises:
+        DemoError: The port is in use.
+    """
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     try:
         udp.bind((HOST, port))
@@ -39,12 +44,20 @@ def bound(port: int) -> socket.socket:
 
 
 class Demo:
-    """`nodes` simulated nodes and their collector at UDP `port`; 0: any free port. They run inside
-    a `with` block. Raises DemoError.
+    """A simulated cluster and its collector, which run for the duration of a `with` block.
 
-    `app`: {module: source}, the first one has `main`. `seed`, `special`: see
-    tools.demo.world.LiveWorld. `file`: the cluster file that is written, for other commands.
-    `tell(text)` is called with what apps print, and with errors.
+    Args:
+        nodes: The number of nodes.
+        port: The collector's UDP port, or 0 for any free port.
+        app: The app as {module name: source}. Its first module defines `main`.
+        seed: See tools.demo.world.LiveWorld.
+        file: Where to write the cluster file, through which other commands find the demo.
+        tell: Called with each line of app output, and with errors.
+        special: See tools.demo.world.LiveWorld.
+        **settings: Passed to ClusterConfig.create.
+
+    Raises:
+        DemoError: A demo is already running, or the port is in use.
     """
 
     def __init__(
@@ -88,7 +101,7 @@ class Demo:
     def _live(self):
         while not self._ended.is_set():
             self._step(time.monotonic())
-            with contextlib.suppress(OSError):  # on Windows, if a host has closed its socket
+            with contextlib.suppress(OSError):  # on Windows, if a client has closed its socket
                 select.select([self._udp], [], [], STEP_S)
 
     def _step(self, now_s: float) -> None:

@@ -1,7 +1,7 @@
-"""The chip and the modules that an app on a simulated node finds.
+"""The fake chip and the modules available to an app on a simulated node.
 
-Each board has its own modules: `machine.Pin(2)` is a pin of this board. Virtual boards use the
-modules in `fakes/`, too, but with another `_chip` (rigs.virtual).
+Each node has its own module instances, so `machine.Pin(2)` is a pin of that node. Virtual boards
+also use the modules in `fakes/`, with a different `_chip` (rigs.virtual).
 """
 
 import ast
@@ -23,12 +23,12 @@ from raftnow.firmware.apps.runner import INTERRUPTS_MAX
 
 FAKES = Path(__file__).parent / "fakes"
 RTC_BYTES = 2050
-# An app that computes for longer without a pause is stopped. A chip runs about 100 lines in a
-# ms.
+# An app that runs longer than this without yielding is stopped. A real chip executes about 100
+# lines per ms.
 STEP_MAX_MS = 1000
 LINES_MAX = 100 * STEP_MAX_MS
 FREE_HEAP = 100_000
-# CPython's modules that a board has, too. None of them can open files or the network.
+# CPython modules that a board also has. Apps use them unchanged.
 SAME = """
     array binascii cmath collections errno hashlib heapq io json math random re struct sys
     __future__ typing
@@ -39,22 +39,27 @@ OTHERS = "bluetooth btree esp esp32 espnow framebuf network os requests select s
 
 
 class Blocked(KeyboardInterrupt):
-    """The app computes for too long without a pause."""
+    """Raised in an app that has run for too long without yielding."""
 
 
 class Reset(KeyboardInterrupt):
-    """The app restarts its node. Like Ctrl-C, it passes through asyncio."""
+    """Raised when an app resets its node. Like Ctrl-C, it propagates through asyncio."""
 
 
 class Unstoppable(Reset):
-    """The app blocks, and catches every interrupt."""
+    """Raised in an app that blocks and keeps catching Blocked."""
 
 
 class FakeChip:
-    """The module `_chip` that the fakes use, for the board with this `mac`. `hands`: {pin: what a
-    person has set there}, 1 while a button is pressed. `rtc`: a file for the RTC's memory.
-    `now_us()`: the board's clock. `later(ms, call)` runs `call()` later, between two steps of the
-    app."""
+    """The `_chip` module on which the fakes of one simulated node are built.
+
+    Args:
+        mac: The node's MAC address.
+        hands: Maps a pin to the input value set by the user; 1 while a button is pressed.
+        rtc: The backing file of the RTC memory.
+        now_us: Returns the node's clock.
+        later: `later(ms, call)` schedules `call()` between two steps of the app.
+    """
 
     def __init__(
         self,
@@ -68,19 +73,19 @@ class FakeChip:
         self.rtc = rtc
         self.settings: dict = {}
         self.words: dict = {}
-        self.parts: dict[int, dict] = {}  # {pin: the lamp, button or the like that is there}
-        self.held_us = 0  # how long time.sleep() has stopped the board in this turn
-        self.interrupts = 0  # how often Blocked was raised in this turn
+        self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
+        self.held_us = 0  # time spent in time.sleep() during this step
+        self.interrupts = 0  # number of times that Blocked was raised during this step
         self.halted: type[BaseException] | None = None  # raised in app code that must not run
         self._app_files: set[str] = set()
-        self._lines = 0  # that the app has run since this turn began, or the last interrupt
+        self._lines = 0  # app lines executed since the step began, or since the last interrupt
         self._hands = hands
         self._now_us = now_us
         self._later = later
         self._watchers: dict[int, Callable[[], object]] = {}
 
     def tell(self, message: dict) -> None:
-        """Handle a message of the fakes: it may be about the output of a pin."""
+        """Handle a message from the fakes. Only changes of an output are recorded."""
         if "colours" in message:
             self._put("lights", **message)
         elif "pin" in message:
@@ -90,17 +95,17 @@ class FakeChip:
         self.parts[pin] = {"kind": kind, "pin": pin, **how}
 
     def feel(self, pin: int, kind: str, usual: float) -> float:
-        """The value that a person has set at this pin, or else `usual`."""
+        """Register an input of this `kind` at `pin`. Return its value, by default `usual`."""
         value = type(usual)(self._hands.get(pin, usual))
         self._put(kind, pin, value=value)
         return value
 
     def watch(self, pin: int, changed: Callable[[], object]) -> None:
-        """Call `changed()` when a person changes something at this pin."""
+        """Call `changed()` whenever the user changes the input at `pin`."""
         self._watchers[pin] = changed
 
     def touched(self, pin: int) -> None:
-        """A person has changed something at this pin."""
+        """Handle a change of the input at `pin`."""
         if "value" in self.parts.get(pin, ()):
             self._put(**self.parts[pin] | {"value": self._hands[pin]})
         if pin in self._watchers:
@@ -111,8 +116,7 @@ class FakeChip:
         raise Reset
 
     def count(self, timer, run: int) -> None:
-        """Call the callback of a machine.Timer when its time is over, unless it was started again
-        since: then it has another number `run`."""
+        """Schedule a machine.Timer's callback. It is skipped if the generation `run` is stale."""
 
         def ring():
             if run == timer._run:
@@ -126,28 +130,32 @@ class FakeChip:
         return self._now_us() + self.held_us
 
     def sleep_us(self, us: int) -> None:
-        """Stop the whole board for this time."""
+        """Block the entire node for `us` microseconds."""
         limit_us = 1000 * STEP_MAX_MS * (self.interrupts + 1)
         self.held_us += max(0, us)
         if self.held_us > limit_us:
             self.held_us = limit_us
             self._interrupt()
 
-    # The counterpart of firmware.apps.stopper. It counts lines, as time stands still in a turn.
+    # The counterpart of firmware.apps.stopper. It counts lines, because simulated time does not
+    # advance during a step.
 
     def begin_step(self, app_files: set[str]) -> None:
-        """Start to count the lines that run in these files, until the caller's sys.settrace."""
+        """Count the lines executed in `app_files`, until the caller restores sys.settrace."""
         self._app_files = app_files
         self.held_us = self.interrupts = self._lines = 0
         self.resume_counting()
 
     def resume_counting(self) -> None:
-        """Python removes a trace function that has raised, so this follows each interrupt."""
+        """Reinstall the trace function, which Python removes whenever it raises."""
         sys.settrace(self._on_call)
 
     def checkpoint(self) -> None:
-        """Each `except` and `finally` block of an app begins with a call of this. So the app cannot
-        catch a reset or a power cut, and does not escape the line count by catching Blocked."""
+        """Re-raise a pending halt, and resume line counting.
+
+        Every `except` and `finally` block of an app starts with this call. An app therefore cannot
+        catch a reset or a power cut, or evade the line limit by catching Blocked.
+        """
         if self.halted is not None:
             raise self.halted
         self.resume_counting()
@@ -171,8 +179,13 @@ class FakeChip:
 
 
 class Modules:
-    """The modules that an app can import: its own, {name: source}, and those of a board.
-    `on_output(text)` is called with what it prints."""
+    """The import system of one app: its own modules, and those that a board provides.
+
+    Args:
+        chip: The node's fake chip.
+        sources: The app as {module name: source}.
+        on_output: Called with each text that the app prints.
+    """
 
     def __init__(
         self, chip: FakeChip, sources: dict[str, bytes], on_output: Callable[[str], object]
@@ -207,7 +220,7 @@ class Modules:
         )
 
     def load(self, name: str) -> Any:
-        """Import the module `name`. Raises the exceptions of its code."""
+        """Import and return the module `name`. Exceptions from its code propagate."""
         if name in self._loaded:
             return self._loaded[name]
         if name in self._sources:
@@ -278,7 +291,7 @@ def _fake(name) -> CodeType:
 
 
 def _asyncio():
-    """CPython's asyncio, with the additions of MicroPython."""
+    """Return CPython's asyncio, extended with MicroPython's additions."""
 
     async def sleep_ms(ms):
         await asyncio.sleep(ms / 1000)

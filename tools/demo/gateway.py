@@ -1,4 +1,4 @@
-"""The home of simulated nodes: Wi-Fi that always works, and a real MQTT broker."""
+"""MQTT gateway support for simulated nodes: infallible Wi-Fi, and a real broker."""
 
 import socket
 from urllib.parse import urlsplit
@@ -9,13 +9,17 @@ _PORT = 1883
 
 
 def gateway_settings(broker: str, port: int, **others) -> dict:
-    """The home's section of the cluster file."""
+    """Return the cluster file's [gateway] table for a broker, with dummy Wi-Fi credentials."""
     router = {"wifi": "home", "wifi_password": "at the door"}
     return router | {"broker": broker, "port": port} | others
 
 
 def gateway_settings_at(broker: str) -> dict:
-    """The same for a broker that is written as user:password@address:port. Raises DemoError."""
+    """Return the [gateway] table for a broker given as [user:password@]address[:port].
+
+    Raises:
+        DemoError: The address is malformed or cannot be resolved.
+    """
     try:
         parts = urlsplit("//" + broker)
         if not parts.hostname:
@@ -30,7 +34,7 @@ def gateway_settings_at(broker: str) -> dict:
 
 
 class SimulatedRouter:
-    """Instead of firmware.gateway.wifi.Router, for a simulated `node`."""
+    """A stand-in for firmware.gateway.wifi.Router on a simulated `node`."""
 
     def __init__(self, node):
         self._node = node

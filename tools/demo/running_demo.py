@@ -1,4 +1,4 @@
-"""Whether a demo runs on this computer, and where its files are: for commands that talk to it."""
+"""Detection of a running demo, and the paths of its files, for commands that connect to it."""
 
 import socket
 from pathlib import Path
@@ -16,11 +16,11 @@ ANSWER_S = 1
 
 
 class DemoError(UserError):
-    """The demo cannot run; the text says what to do."""
+    """The demo cannot run. The message says what to do."""
 
 
 def is_running(cluster_file: Path) -> bool:
-    """True if a process on this computer runs the nodes of this cluster file."""
+    """Return whether a demo answers at the address in `cluster_file`."""
     try:
         cluster = ClusterConfig.load(cluster_file)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:

@@ -1,9 +1,9 @@
-"""A simulated cluster for the demo: without checks, and a node that fails restarts.
+"""The demo's simulated cluster. It checks no invariants, and restarts a node that crashes.
 
     world = LiveWorld(cluster)
-    world.advance(time.monotonic())      # call this again and again: its clock follows yours
+    world.advance(time.monotonic())      # call repeatedly: simulated time follows this clock
 
-It also runs in a browser, so it has no threads, sockets or files.
+It also runs in a browser, so it uses no threads, sockets or files.
 """
 
 from collections import Counter, deque
@@ -19,17 +19,24 @@ from raftnow.tools.demo.fake_chip import RTC_BYTES
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
 
-BOOT_MS = 500  # from power or a reset to the first step
+BOOT_MS = 500  # from power-on or reset to the first step
 SPEED_MAX = 10.0
 CLICK_MS = 150  # a button stays pressed for at least this time
-STEP_MAX_MS = 50  # if the computer is too slow for that, the world's clock goes slower
-_OWN = ("id", "voters")  # settings that are different on each node
+STEP_MAX_MS = 50  # most real time simulated per call; on a slower host, simulated time lags
+_OWN = ("id", "voters")  # per-node settings
 
 
 class LiveNode(SimulatedNode):
-    """`random_range`: (0.2, 0.4) means that random numbers of its driver are between 20 and 40 % of
-    the largest possible one. `hands`: {pin: what a person has set there}. `rtc`: memory that
-    survives a restart. `crashes` counts its crashes in a row. `apps` runs its app."""
+    """A simulated node that runs an app.
+
+    Attributes:
+        random_range: Restricts the driver's random numbers: (0.2, 0.4) means 20 to 40 % of the
+            requested range.
+        hands: Maps a pin to the input value set by the user.
+        rtc: The RTC memory, which survives a reset.
+        crashes: Counts consecutive crashes.
+        platform: Runs the app.
+    """
 
     random_range = (0.0, 1.0)
 
@@ -48,7 +55,7 @@ class LiveNode(SimulatedNode):
         return SimulatedRouter(self)
 
     def run_app(self, driver):
-        """Run the app for a moment, and the connection to the MQTT broker."""
+        """Run one step of the MQTT gateway and of the app."""
         if driver.gateway is not None:
             driver.gateway.poll(driver.replica.now_ms())
         if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
@@ -65,8 +72,10 @@ class LiveNode(SimulatedNode):
 
 
 class Unchecked:
-    """Instead of `tools.sim.checks.Checks`, which need more and more memory. Here the viewer checks
-    what it hears."""
+    """A no-op replacement for `tools.sim.checks.Checks`, whose memory use grows without bound.
+
+    In the demo, the viewer's trace checker checks the invariants instead.
+    """
 
     told_index = 0
 
@@ -81,11 +90,15 @@ class Unchecked:
 
 
 def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
-    """A range of random numbers for each of `count` nodes. They depend on `seed`, so the same
-    nodes have short election timeouts each time, and lead in the same order."""
+    """Return a disjoint `random_range` for each of `count` nodes, or [] without a seed.
+
+    The same `seed` gives the same nodes the shortest election timeouts, so that they become leader
+    in the same order in every run.
+    """
     if seed is None:
         return []
-    # There are gaps between the ranges, as a node that stands only a moment later may win.
+    # Leave gaps between the ranges, because a node that campaigns only slightly later can still
+    # win.
     parts = [(position / count, (position + 0.5) / count) for position in range(count)]
     Random(seed).shuffle(parts)
     return parts
@@ -95,18 +108,18 @@ class AppWorld(World):
     """A World whose nodes run their apps and the MQTT gateway.
 
     Args:
-        say: Called as `on_output(node id, text)` with what apps print, and with errors.
-        arguments, options: Those of World.
+        on_output: Called as `on_output(node id, text)` with app output and with errors.
+        *arguments, **options: Passed to World.
     """
 
     nodes: dict[int, LiveNode]
 
     def __init__(self, on_output: Callable[[int, str], object], *arguments, **options):
         self.on_output = on_output
-        self._returns: dict[int, int] = {}  # node without power -> when it gets power again, us
-        self._rebooting: set[int] = set()  # nodes that restart or sleep: they have power
-        # The app of all nodes until one comes by radio: {module: source}, first the one with
-        # `main`.
+        self._returns: dict[int, int] = {}  # node id -> when it starts again, in us
+        self._rebooting: set[int] = set()  # nodes that are rebooting or asleep, but powered
+        # The built-in app of all nodes, used until one is deployed by radio: {module name: source}.
+        # Its first module defines `main`.
         self.own_app: dict[str, bytes] = {}
         super().__init__(*arguments, **options)
         self._run_apps()
@@ -121,7 +134,7 @@ class AppWorld(World):
                 node.wake_up(self.now_us)
                 try:
                     node.run_app(node.driver)
-                except (Exception, SystemExit) as error:  # it ends this node, not the demo
+                except (Exception, SystemExit) as error:  # crash this node, not the demo
                     self._fails(node, error)
                 if node.alive:  # the app may have restarted the node, or put it to sleep
                     self._wake(node)
@@ -129,7 +142,7 @@ class AppWorld(World):
     # Power
 
     def kill(self, node_id: int, lasts_s: float = 0) -> None:
-        """Cut the node's power for this time; 0: until start()."""
+        """Cut the node's power for `lasts_s` seconds, or until start() if that is 0."""
         self._returns.pop(node_id, None)
         self._rebooting.discard(node_id)
         self.crash(node_id)
@@ -138,7 +151,7 @@ class AppWorld(World):
             self._return_after(node_id, 1000 * lasts_s)
 
     def start(self, node_id: int) -> None:
-        """Switch the node on again."""
+        """Power the node on."""
         self._returns.pop(node_id, None)
         self._rebooting.discard(node_id)
         self.restart(node_id)
@@ -153,7 +166,7 @@ class AppWorld(World):
         self.reset(node_id, why)
 
     def sleep(self, node_id: int, ms: float) -> None:
-        """The node sleeps for this time, and then restarts."""
+        """Put the node into deep sleep for `ms`, after which it reboots."""
         self.crash(node_id)
         self._rebooting.add(node_id)
         self._return_after(node_id, BOOT_MS + ms)
@@ -168,12 +181,17 @@ class AppWorld(World):
 
 
 class LiveWorld(AppWorld):
-    """The nodes of `cluster`. In one real second, `speed` seconds pass for them; 0: time stands
-    still.
+    """A simulated cluster that follows real time.
 
-    `seed`: with the same number, the nodes lead in the same order each time. `on_output(node,
-    text)` is called with what apps print, and with errors. `special`: {id: (class, settings)} of
-    nodes that are different from the others."""
+    Args:
+        cluster: The cluster's configuration.
+        seed: With the same seed, the nodes become leader in the same order. None is random.
+        on_output: Called as `on_output(node id, text)` with app output and with errors.
+        special: Maps a node id to (class, settings) for nodes that differ from the rest.
+
+    Attributes:
+        speed: Simulated seconds per real second. 0 stops time.
+    """
 
     checks_class = Unchecked
 
@@ -190,13 +208,14 @@ class LiveWorld(AppWorld):
         self._special = special or {}
         self.speed = 1.0
         self._followed_s: float | None = None  # the caller's clock at the last call of advance()
-        self._turns: dict[tuple[int, int], object] = {}  # (node, pin) -> mark of the last change
+        # (node id, pin) -> token of the latest input.
+        self._input_tokens: dict[tuple[int, int], object] = {}
         self.on_transmit: Callable[[SimulatedNode, bytes], object] = lambda node, frame: None
         # With a seed, all nodes start at once, so that only their random ranges decide who leads.
         spread_ms = BOOT_SPREAD_MS if seed is None else 0
         any_seed = Random().getrandbits(30) if seed is None else seed
         super().__init__(on_output, any_seed, len(cluster.nodes), spread_ms, settings=settings)
-        self.sent = deque(maxlen=1)  # here, no attacker needs old frames
+        self.sent = deque(maxlen=1)  # only the simulator's replay attacks need old frames
         self.air.station(OUTSIDER, cluster.channel)
         for node, random_range in zip(
             self.nodes.values(), random_ranges(len(self.nodes), seed), strict=False
@@ -213,16 +232,16 @@ class LiveWorld(AppWorld):
     # Time
 
     def advance(self, now_s: float) -> None:
-        """Let the time pass that has passed since the last call, but at most STEP_MAX_MS."""
+        """Simulate the real time elapsed since the previous call, up to STEP_MAX_MS."""
         if self._followed_s is not None:
             passed_ms = min(1000 * (now_s - self._followed_s), STEP_MAX_MS)
             self.run(max(0, passed_ms) * self.speed)
         self._followed_s = now_s
 
-    # What people see and touch
+    # Peripherals and user controls
 
     def parts(self) -> dict[int, list[dict] | None]:
-        """{id: the lamps, buttons and the like at the node's pins}; None if it has no power."""
+        """Return {node id: its peripherals, or None if it is powered off}."""
         return {
             node_id: node.platform.parts() if node.alive or node_id in self._rebooting else None
             for node_id, node in self.nodes.items()
@@ -230,22 +249,22 @@ class LiveWorld(AppWorld):
 
     def set_input(self, node_id: int, pin: int, value: float) -> None:
         """Press a button (1), release it (0), or move a slider."""
-        self._turns[node_id, pin] = turn = object()
+        self._input_tokens[node_id, pin] = token = object()
         node = self.nodes[node_id]
         if value or not node.hands.get(pin):
             node.hands[pin] = float(value)
             node.platform.touched(pin)
-        else:  # a click may be too short for an app that looks at its button now and then
-            self.at(self.now_us + 1000 * CLICK_MS, self._let_go, (node_id, pin, turn))
+        else:  # delay the release, so that an app that polls its button sees the click
+            self.at(self.now_us + 1000 * CLICK_MS, self._release, (node_id, pin, token))
 
-    def _let_go(self, click):
-        node_id, pin, turn = click
-        if self._turns[node_id, pin] is turn:
+    def _release(self, click):
+        node_id, pin, token = click
+        if self._input_tokens[node_id, pin] is token:
             self.nodes[node_id].hands[pin] = 0.0
             self.nodes[node_id].platform.touched(pin)
 
     def run_at(self, speed: float) -> None:
-        """Let `speed` seconds pass in a real second; 0: time stands still."""
+        """Set the simulated seconds per real second, at most SPEED_MAX. 0 stops time."""
         self.speed = min(max(0.0, float(speed)), SPEED_MAX)
 
     def _fails(self, node, error):
@@ -259,13 +278,13 @@ class LiveWorld(AppWorld):
     # Radio, with the collector
 
     def part(self, groups: list[list[int]]) -> None:
-        """Nodes hear each other only within a group. The collector hears all."""
+        """Partition the nodes into `groups`. The collector still reaches all of them."""
         stations = [[self.nodes[node_id].mac for node_id in group] for group in groups]
         self.air.partition([[OUTSIDER, *group] for group in stations])
 
     def tuned(self, node):
         super().tuned(node)
-        self.air.station(OUTSIDER, node.channel)  # the collector changes to the same channel
+        self.air.station(OUTSIDER, node.channel)  # the collector follows the channel change
 
     def _on_air(self, node, frame):
         self.on_transmit(node, frame)

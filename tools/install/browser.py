@@ -79,7 +79,7 @@ class Installer:
         return _run_and_report(lambda: _validate_and_save(flash.new_cluster(name)))
 
     def open(self, text):
-        """Open a cluster file with this text."""
+        """Load a cluster file from its content, `text`."""
         FILE.write_text(text)
         return _run_and_report(lambda: ClusterConfig.load(FILE))
 

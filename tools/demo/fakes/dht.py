@@ -1,4 +1,4 @@
-"""`dht`: sensors for temperature and humidity."""
+"""Fake `dht`: temperature and humidity sensors."""
 
 import _chip
 
@@ -18,7 +18,7 @@ class DHTBase:
 
 
 class DHT11(DHTBase):
-    """Measures whole degrees and percent."""
+    """A sensor with a resolution of one degree and one percent."""
 
     def temperature(self):
         return int(self._celsius)
@@ -28,7 +28,7 @@ class DHT11(DHTBase):
 
 
 class DHT22(DHTBase):
-    """Measures tenths of a degree."""
+    """A sensor with a resolution of a tenth of a degree."""
 
     def temperature(self):
         return round(self._celsius, 1)

@@ -1,11 +1,11 @@
-"""`ds18x20`: a thermometer on a 1-Wire bus."""
+"""Fake `ds18x20`: a thermometer on a 1-Wire bus."""
 
 import time
 
 import _chip
 
 _CONVERSION_MS = 750
-_AT_POWER_ON = 85.0  # degrees, until it has measured
+_AT_POWER_ON = 85.0  # degrees Celsius, until the first conversion completes
 
 
 class DS18X20:
@@ -22,12 +22,12 @@ class DS18X20:
         return self.ow.scan()
 
     def convert_temp(self):
-        """Begin to measure: it takes 750 ms."""
+        """Start a conversion, which takes 750 ms."""
         self._next = round(self._feel() * 16) / 16
         self._begun_ms = time.ticks_ms()
 
     def read_temp(self, rom):
-        """The last measured temperature, degrees Celsius."""
+        """Return the last converted temperature, in degrees Celsius."""
         if self._begun_ms is not None:
             if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= _CONVERSION_MS:
                 self._celsius = self._next

@@ -1,7 +1,7 @@
-"""`machine` of the ESP32: resets, identity, watchdog, RTC memory, timers, pins and what is at them.
+"""Fake `machine` of the ESP32: resets, unique id, watchdog, RTC memory, timers and pins.
 
-The module `_chip` takes the place of the chip. A reset is a message to it, and never returns. It
-also has the watchdog, which cannot be switched off, like the real one.
+The module `_chip` stands in for the hardware. A reset is a call to it that never returns. It also
+implements the watchdog, which, like the real one, cannot be disabled.
 """
 
 import time
@@ -16,14 +16,14 @@ SOFT_RESET = 5
 
 _PINS = 40
 _INPUT_ONLY = 34
-# Pins that can measure a voltage while Wi-Fi is on, on at least one chip: the first pins of newer
-# chips, and those of the ESP32.
+# Pins with an ADC that works while Wi-Fi is on, on at least one chip: the low pins of newer chips,
+# and pins 32 to 39 of the ESP32.
 _ANALOG = tuple(range(11)) + tuple(range(32, 40))
 _TIMERS = 4
 _PWM_HZ = 5000
 _PWM_HZ_MAX = 40000000
 _FULL = 65535
-_ADC_UV = 1100000  # what a pin can measure without attenuation: microvolts
+_ADC_UV = 1100000  # full scale without attenuation, in microvolts
 _MISSING = ("DAC", "I2C", "I2S", "SDCard", "SPI", "SoftI2C", "SoftSPI", "TouchPad", "UART")
 
 
@@ -43,7 +43,7 @@ def soft_reset():
 
 
 def deepsleep(ms):
-    """Sleep for `ms`, then restart. Only the RTC goes on. Sleeping for ever is not supported."""
+    """Sleep for `ms` with only the RTC running, then reset. Indefinite sleep is unsupported."""
     _chip.end("deepsleep", asleep_ms=ms)
 
 
@@ -52,8 +52,11 @@ def reset_cause():
 
 
 def unique_id():
-    """ESP32-C6 and C5 cut their 8 bytes to 6, so all chips of a batch have the same id (esp-idf
-    #18062)."""
+    """Return the chip's id.
+
+    The ESP32-C6 and C5 truncate their 8-byte address to 6 bytes, so all chips of a batch have the
+    same id (esp-idf #18062).
+    """
     mac = _chip.link.mac
     return mac[:3] + b"\xff\xfe" + mac[3:4] if _chip.settings.get("has_eui64") else mac
 
@@ -72,10 +75,10 @@ mem32 = _Words()
 
 
 class WDT:
-    """The one task watchdog; constructing it again changes its timeout."""
+    """The single task watchdog. Constructing it again changes its timeout."""
 
     _timeout_ms = 5000
-    _told = 0
+    _reported_ms = 0
 
     def __init__(self, id=0, timeout=5000):
         if id != 0:
@@ -83,23 +86,26 @@ class WDT:
         if timeout <= 0:
             raise ValueError("WDT timeout too short")
         WDT._timeout_ms = timeout
-        WDT._told = time.ticks_ms()
+        WDT._reported_ms = time.ticks_ms()
         _chip.tell({"wdt": timeout})
 
     def __repr__(self):
         return "<WDT>"
 
     def feed(self):
-        # A board feeds it at every turn of its loop; the supervisor is told only now and then.
+        # The firmware feeds it in every loop iteration, so rate-limit the messages to the
+        # supervisor.
         now = time.ticks_ms()
-        if time.ticks_diff(now, WDT._told) * 8 >= WDT._timeout_ms:
-            WDT._told = now
+        if time.ticks_diff(now, WDT._reported_ms) * 8 >= WDT._timeout_ms:
+            WDT._reported_ms = now
             _chip.tell({"wdt": WDT._timeout_ms})
 
 
 class Timer:
-    """One of four timers. `_chip` counts the time. `callback(timer)` runs between two instructions
-    of the app, or while it sleeps."""
+    """One of four hardware timers, driven by `_chip`.
+
+    `callback(timer)` runs between two instructions of the app, or while it sleeps.
+    """
 
     ONE_SHOT = 0
     PERIODIC = 1
@@ -158,8 +164,11 @@ class RTC:
 
 
 class Pin:
-    """An output remembers its level. An input reads the level that value() or the pull-up has set,
-    and the opposite while its button is pressed."""
+    """A GPIO pin.
+
+    An output remembers its level. An input reads the level set by value() or the pull-up, inverted
+    while its button is pressed.
+    """
 
     IN = 1
     OUT = 3
@@ -230,20 +239,20 @@ class Pin:
         self._set(self._level ^ 1)
 
     def irq(self, handler=None, trigger=IRQ_RISING | IRQ_FALLING, **options):
-        """Call `handler(pin)` when the button is pressed or released, as `trigger` says."""
+        """Call `handler(pin)` on the edges that `trigger` selects."""
         self._handler = handler
         self._trigger = trigger
         _chip.watch(self._id, self._changed)
 
     def _changed(self):
-        """`_chip` calls this between two instructions of the app."""
+        """Handle an input change. `_chip` calls this between two instructions of the app."""
         edge = Pin.IRQ_RISING if self.value() else Pin.IRQ_FALLING
         if self._handler is not None and self._trigger & edge:
             self._handler(self)
 
 
 class PWM:
-    """A pin that is high for a part of the time: a dimmed lamp, or a buzzer."""
+    """A PWM output, such as a dimmed lamp or a buzzer."""
 
     def __init__(self, dest, freq=_PWM_HZ, **duty):
         self._pin = dest._id if isinstance(dest, Pin) else Pin(dest, Pin.OUT)._id
@@ -294,7 +303,7 @@ def _within(duty, most):
 
 
 class ADC:
-    """Measures the position of a slider at the pin."""
+    """An analog input that reads the position of a slider."""
 
     ATTN_0DB = 0
     ATTN_2_5DB = 1

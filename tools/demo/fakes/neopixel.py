@@ -1,10 +1,10 @@
-"""`neopixel`: a row of coloured lights."""
+"""Fake `neopixel`: a strip of addressable LEDs."""
 
 import _chip
 
 
 class NeoPixel:
-    """`n` lights at `pin`. `bpp`: 3 (red, green, blue), or 4 with white."""
+    """A strip of `n` LEDs at `pin`. `bpp` is 3 (RGB) or 4 (RGBW)."""
 
     def __init__(self, pin, n, bpp=3, timing=1):
         self.pin = pin

@@ -1,4 +1,4 @@
-"""`onewire`: a 1-Wire bus at a pin, with one thermometer (ds18x20)."""
+"""Fake `onewire`: a 1-Wire bus with a single thermometer (ds18x20)."""
 
 ROM = b"\x28raft01\x00"
 
@@ -12,5 +12,5 @@ class OneWire:
         self.pin = pin
 
     def scan(self):
-        """The addresses of all devices on the bus."""
+        """Return the addresses of all devices on the bus."""
         return [bytearray(ROM)]

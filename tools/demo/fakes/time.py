@@ -1,8 +1,9 @@
-"""`time` of the ESP32: ticks wrap at 2**30, and the clock shows 2000-01-01 when the board starts.
+"""Fake `time` of the ESP32: ticks wrap at 2**30, and the clock starts at 2000-01-01.
 
-An offset in the board's settings is added, so that a test can begin just before the wrap. asyncio
-is imported before this module, and uses the clock of the host: it sleeps correctly, but tests do
-not show what it does at the wrap."""
+The board's settings can add an offset to the ticks, so that a test starts just before the
+wraparound. asyncio is imported before this module and uses the host's clock: it sleeps correctly,
+but its behaviour at the wraparound is not tested.
+"""
 
 import utime as _host
 from micropython import const
@@ -22,15 +23,15 @@ def _configure(offset_ms):
 
 
 def _uptime_us(host_us=None):
-    """Microseconds since the start on this board's clock, without the wrap: now, or at a time of
-    the host's monotonic clock."""
+    """Return the unwrapped uptime in us, now or at the host's monotonic time `host_us`."""
     now_us = _host.ticks_us()
-    # After the host has slept, its clocks may differ. But a frame never comes from the future.
+    # The host's clocks may disagree after a suspend. Clamp, so that no frame arrives from the
+    # future.
     return max(0, min(now_us if host_us is None else host_us, now_us) - _start_us)
 
 
 def _host_to_ms(host_us):
-    """This board's ms at a time of the host's monotonic clock, without the wrap."""
+    """Convert the host's monotonic time to this board's unwrapped ticks, in ms."""
     return (_uptime_us(host_us) + _offset_us) // 1000
 
 
