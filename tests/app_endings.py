@@ -1,6 +1,7 @@
-"""An app with tasks in every kind of wait, and the ways in which it can be stopped.
+"""An app with tasks in every kind of wait, and the ways in which it can terminate.
 
-The demo and virtual boards run the same cases, and must print the same lines."""
+The demo and virtual boards run the same cases, and must print the same lines.
+"""
 
 SOURCE = """\
 import asyncio, sys, time
@@ -92,5 +93,5 @@ ENDINGS = {
 
 
 def cleaned_up(lines):
-    """The names of the tasks whose `finally` block has printed one of `lines`."""
+    """Return the names of the tasks whose `finally` block printed one of `lines`."""
     return sorted(line.strip().removeprefix("FINALLY ") for line in lines if "FINALLY" in line)

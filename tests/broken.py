@@ -1,4 +1,4 @@
-"""Makes firmware in which one line is missing, for tests that must notice it."""
+"""Firmware with one line removed, for checking that a test detects the bug."""
 
 import shutil
 
@@ -9,7 +9,7 @@ ENTRIES_ARE_KEPT = "self._append(_ENTRIES, end - _HEAD)"
 
 
 def without(line, module, folder):
-    """Copy the firmware to `folder`, without `line` in firmware/`module`.py; returns `folder`."""
+    """Copy the firmware to `folder` without `line` in firmware/`module`.py; return `folder`."""
     for name in FOLDERS:
         shutil.copytree(ROOT / name, folder / name)
     shutil.copy(ROOT / "boot.py", folder)

@@ -1,7 +1,7 @@
-"""The real implementations conform to `raft.interfaces`.
+"""Static checks that the real implementations conform to `raft.interfaces`.
 
-Nothing runs this. The type checker reads it, in `make lint` and in test_types.py, and rejects a
-`return` whose value lacks a method of the protocol or has it with another signature.
+This file is never run. The type checker reads it, in `make lint` and in test_types.py, and rejects
+a `return` whose value lacks a method of the protocol or has a different signature.
 """
 
 from examples.lampplan import LampPlan

@@ -1,4 +1,4 @@
-"""Rules for the whole suite: what is skipped, and which tests share a process."""
+"""Suite-wide pytest configuration: skipping, and grouping tests into processes."""
 
 import os
 import signal
@@ -9,8 +9,8 @@ from hypothesis import HealthCheck, settings
 from tests import needs
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    # A shell starts background jobs like this. The programs that tests start and interrupt would
-    # ignore Ctrl-C, too.
+    # Shells start background jobs with SIGINT ignored. Child processes would inherit that, so tests
+    # could not interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # Hypothesis would fail a test whose examples take long, as they do on a busy host.
@@ -19,12 +19,12 @@ settings.register_profile(
 )
 settings.load_profile("no time limits")
 
-# Without Qt, pytest-qt would stop all tests. So pyproject.toml keeps it from loading by itself.
+# Without Qt, pytest-qt would abort the whole run, so pyproject.toml disables its autoloading.
 pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt.plugin"]
 
 
 def pytest_collection_modifyitems(items):
-    """Run all tests of a file in the same process, as they may share things that start slowly."""
+    """Run all tests of a file in one process, since they may share expensive fixtures."""
     # Tests with virtual boards take longest, so they begin first.
     items.sort(key=lambda item: item.path.parent.name not in ("boards", "virtual"))
     for item in items:
@@ -57,8 +57,8 @@ def pytest_make_collect_report():
 
 
 @pytest.fixture(autouse=True, scope="session")
-def no_memory_of_the_user(tmp_path_factory):
-    """Windows in tests must not change the user's own preferences."""
+def isolated_user_config(tmp_path_factory):
+    """Keep the viewer in tests from changing the user's own preferences."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
         yield

@@ -1,12 +1,11 @@
-"""Stand-ins for boards on a host's USB, for `raftnow flash`: nothing on them, until it has run.
+"""Fake USB-connected boards, initially blank, for testing `raftnow flash`.
 
-A board is a mock bootloader for the real esptool, and a virtual board with a serial port for the
-real mpremote. A chip starts what is in its flash; so when a session with the bootloader ends, the
-bench looks into its flash, and starts the virtual board on the partition table that it finds there,
-with the modules that are frozen in the application that it finds there.
+Each board consists of a mock bootloader for the real esptool, and a virtual board with a serial
+port for the real mpremote. When a bootloader session ends, the bench inspects the flash, and boots
+the virtual board with the partition table and the frozen modules that it finds there.
 
-`python tests/flash_bench.py WORDS` is `raftnow WORDS` with those boards for the USB ports. The
-environment names them, the image with our firmware, and when the process shall be killed.
+`python tests/flash_bench.py ARGS` runs `raftnow ARGS` with these boards as the USB ports.
+Environment variables specify the boards, the firmware image, and when to kill the process.
 """
 
 import hashlib
@@ -22,11 +21,11 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PORTS, DOOR, KILL, IMAGE = "BENCH_PORTS", "BENCH_DOOR", "BENCH_KILL", "BENCH_IMAGE"
-PATIENCE = "BENCH_PATIENCE"  # seconds for a board to start
+PATIENCE = "BENCH_PATIENCE"  # boot timeout, in seconds
 
 
 def firmware(version):
-    """The modules of our firmware, of which each version has one that is different."""
+    """Return the firmware's modules, plus one module that differs for each `version`."""
     from raftnow.tools import build
 
     source = b"VERSION = %d" % version
@@ -36,7 +35,7 @@ def firmware(version):
 
 
 def small_image(official):
-    """One with a short application: no chip would start it, and it is soon written."""
+    """Return an image with a short application, which is not bootable but quick to write."""
     from raftnow.tools.boards import partitions
 
     names = re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
@@ -44,7 +43,7 @@ def small_image(official):
 
 
 def image_with(modules, official):
-    """As tools.boards.firmware.firmware_image, and for such a small image."""
+    """Like tools.boards.firmware.firmware_image, but also accept a `small_image`."""
     from raftnow.tools.boards.firmware import firmware_image
     from raftnow.tools.boards.images import Image
 
@@ -57,7 +56,7 @@ def image_with(modules, official):
 
 
 def _application(held):
-    """One segment that begins with this."""
+    """Return an application image with one segment that starts with `held`."""
     held = held.ljust(0x11000 - 32, b"\0")
     data = b"\xe9\1" + bytes(21) + b"\1" + bytes(4) + len(held).to_bytes(4, "little") + held
     data += bytes(-(len(data) + 1) % 16 + 1)
@@ -65,12 +64,13 @@ def _application(held):
 
 
 class Loader:
-    """The mock bootloader of one board, and `flash`, its bytes. `url`: as esptool takes it."""
+    """The mock bootloader of one board, with its `flash` contents and its `url` for esptool."""
 
     def __init__(self, chip):
         from esp32_mock_bootloader import server
 
-        server._CLIENT_RECV_TIMEOUT = 5  # it gives up who reads flash and is silent for so long, s
+        # Seconds until it drops a client that is idle during a read.
+        server._CLIENT_RECV_TIMEOUT = 5
         image = server.FlashImage()
         self.flash = image.data
         self._door = socket.create_server(("127.0.0.1", 0))
@@ -81,7 +81,7 @@ class Loader:
             while not self._is_over.is_set():
                 client, _ = self._door.accept()
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                # Else it hangs up 3 s after something was written.
+                # Otherwise, it disconnects 3 s after a write.
                 options = {"flash": image, "exit_on_disconnect": True}
                 line = server.BootloaderConnection(sock=client)
                 server.handle_client(line, self._is_over, chip, **options)
@@ -95,8 +95,12 @@ class Loader:
 
 
 class Bench:
-    """`count` boards named board1, board2... in `boards`, a VirtualBoards. `image`: the file with
-    the official MicroPython. `is_broken`: no board starts with another one."""
+    """`count` fake boards named board1, board2, ... in the VirtualBoards `boards`.
+
+    Args:
+        image: The file of the official MicroPython image.
+        is_broken: If true, boards fail to boot any other image.
+    """
 
     def __init__(self, boards, count, image, chip="esp32", is_broken=False):
         from raftnow.tools.boards import images
@@ -104,7 +108,7 @@ class Bench:
         self.boards = boards
         self._official = images.get(images.KINDS["ESP32"], image)
         self._is_broken = is_broken
-        self._runs = {0: self._official}  # version of our firmware: the image with it
+        self._runs = {0: self._official}  # {firmware version: image}
         self.names = ["board%d" % n for n in range(1, count + 1)]
         self.loaders = {}
         self._has_started = set()
@@ -124,14 +128,16 @@ class Bench:
         self._door.close()
 
     def firmware_image(self, version=1):
-        """The images.Image with this version of our firmware."""
+        """Return the images.Image that contains this version of the firmware."""
         if version not in self._runs:
             self._runs[version] = image_with(firmware(version), self._official)
         return self._runs[version]
 
     def run(self, *words, names=None, kill_at=0, version=1, **environment):
-        """`raftnow WORDS` with the boards of these `names`; the CompletedProcess. With
-        `kill_at` it dies before this one of its steps."""
+        """Run `raftnow WORDS` with the boards `names`, and return the CompletedProcess.
+
+        If `kill_at` is set, the process is killed before that step.
+        """
         image = Path(self.boards.directory, "firmware.bin")
         image.write_bytes(self.firmware_image(version).data)
         ports = [
@@ -155,11 +161,11 @@ class Bench:
         )
 
     def stop(self, name):
-        """Hold a board's chip in reset, or have it wait in its bootloader: it runs nothing."""
+        """Stop a board, as if it were held in reset or waiting in its bootloader."""
         self.boards.kill(name)
 
     def start(self, name):
-        """Start what is in the flash of a board."""
+        """Boot a board from the contents of its flash."""
         from raftnow.tools.boards import partitions
         from rigs.virtual.image import create_blank
 
@@ -167,7 +173,7 @@ class Bench:
         loader = self.loaders[name].flash
         table = bytes(loader[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
         if table[:2] == b"\xff\xff" and self.boards.boots(name):
-            self.boards.start(name)  # what it ran before we came is in its virtual board alone
+            self.boards.start(name)  # its earlier firmware is only in the virtual board
         runs = {version: image.application for version, image in self._runs.items()}
         there = [v for v, (at, data) in runs.items() if loader[at : at + len(data)] == data]
         if table[:2] != b"\xaaP" or not there:
@@ -224,7 +230,7 @@ def main():
     image = Path(os.environ[IMAGE]).read_bytes()
     flash.firmware_image = lambda official: images.Image(official.kind, image)
     flash._START_S = int(os.environ[PATIENCE])
-    # A busy host starts virtual boards slowly: they are not to be reset while they do.
+    # A busy host boots virtual boards slowly; do not reset them while they boot.
     serial._ATTEMPTS = (False, False, False)
     left = int(os.environ[KILL])
     if left:

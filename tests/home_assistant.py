@@ -1,7 +1,8 @@
-"""Checks with Home Assistant's own code that it accepts the messages with which it finds a cluster.
+"""Validation of the gateway's MQTT discovery messages with Home Assistant's own code.
 
-Run it with a Python that has the package `homeassistant`: `python -m tests.home_assistant`. That
-needs other packages than raftnow, so GitHub runs it separately."""
+Run `python -m tests.home_assistant` with a Python that has the package `homeassistant`. Its
+dependencies differ from raftnow's, so CI runs it separately.
+"""
 
 import asyncio
 import importlib
@@ -9,18 +10,20 @@ import json
 import tempfile
 
 from raftnow.raft.kvstore import set_command
-from tests.portable.test_gateway import House
+from tests.portable.test_gateway import GatewayTestbed
 
 VALUES = {"a b": 3, "lamp": "on", "ü/+#": "hello"}
 
 
 def found():
-    """{topic: message} for all kinds of entities, some with names that are difficult in a topic."""
-    house = House()
+    """Return {topic: discovery message} for all entity kinds, including keys that need escapes."""
+    testbed = GatewayTestbed()
     for key, value in VALUES.items():
-        house.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
-    house.run(5000)
-    return {topic: text for topic, text in house.broker.kept.items() if topic.startswith("homeas")}
+        testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
+    testbed.run(5000)
+    return {
+        topic: text for topic, text in testbed.broker.kept.items() if topic.startswith("homeas")
+    }
 
 
 async def main():
@@ -28,7 +31,7 @@ async def main():
     from homeassistant.core import HomeAssistant
 
     with tempfile.TemporaryDirectory() as folder:
-        home = HomeAssistant(folder)  # which templates ask for
+        home = HomeAssistant(folder)  # needed to validate templates
         components = set()
         for topic, text in found().items():
             assert TOPIC_MATCHER.match(topic.removeprefix("homeassistant/")), topic
@@ -36,11 +39,11 @@ async def main():
             components.add(component)
             module = importlib.import_module("homeassistant.components.mqtt." + component)
             message = json.loads(text)
-            taken = module.DISCOVERY_SCHEMA(message)  # raises; drops what it does not know
+            taken = module.DISCOVERY_SCHEMA(message)  # raises if invalid; drops unknown fields
             assert message.keys() <= taken.keys(), (topic, message.keys() - taken.keys())
         assert components == {"binary_sensor", "number", "sensor", "switch", "text"}
         await home.async_stop(force=True)
-    print("Home Assistant takes all of it")
+    print("Home Assistant accepts all discovery messages")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What some tests need besides requirements/test.txt. Mark them: `@pytest.mark.needs("broker")`."""
+"""Test dependencies beyond requirements/test.txt, declared as `@pytest.mark.needs("broker")`."""
 
 import functools
 import importlib
@@ -58,12 +58,14 @@ _CHECKS = {
 
 @functools.cache
 def missing(need: str) -> str | None:
-    """Return a line that says what to install for `need`, or None if it is there."""
+    """Return an installation hint for `need`, or None if it is available."""
     return _CHECKS[need]()
 
 
 def skip_without(*needs: str) -> None:
-    """Skip the current test or folder. All skips come from one line, so pytest lists each reason
-    once."""
+    """Skip the current test or folder if one of `needs` is missing.
+
+    All skips come from one source line, so pytest lists each reason only once.
+    """
     for reason in filter(None, map(missing, needs)):
         pytest.skip(reason, allow_module_level=True)

@@ -7,10 +7,12 @@ from raftnow.raft.names import TYPE_NAMES
 
 
 class RandomFrames:
-    """Frames of the cluster with the hash `cluster`, sealed with `secret`; `rng` (a
-    tools.sim.rng.Rng) fills in what nobody asks for.
+    """A generator of frames for the cluster with the hash `cluster`, sealed with `secret`.
 
-    `data`: what entries and free bytes may hold, such as commands and snapshots.
+    `rng` (a tools.sim.rng.Rng) fills in the unspecified fields.
+
+    Attributes:
+        data: Candidate payloads for entries and data fields, such as commands and snapshots.
     """
 
     def __init__(self, rng, cluster, secret):
@@ -21,13 +23,13 @@ class RandomFrames:
         self.data = []
 
     def some(self, **given):
-        """A random frame; `given`: fields with a fixed value."""
+        """Return a random frame in which the fields in `given` have fixed values."""
         rng = self._rng
         fields = {"type": rng.pick(sorted(TYPE_NAMES)), **given}
         kind = fields["type"]
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[kind]:
             if name not in fields and name not in self._head:
-                # Rarely, as terms and sequence numbers at their limit stop a member.
+                # Extreme values are rare, since an exhausted term or sequence number stops a node.
                 rare = rng.one_in(8)
                 fields[name] = rng.number(*wire.FORMATS[code][2:]) if rare else rng.below(4)
         tail = b""
@@ -38,7 +40,7 @@ class RandomFrames:
         return self.made(fields, tail)
 
     def made(self, fields, tail=b""):
-        """The frame with these fields and this tail; the other fields are 0."""
+        """Return the frame with these fields and this tail; all other fields are 0."""
         fields = {**self._head, **fields}
         body = b""
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[fields["type"]]:
@@ -47,7 +49,7 @@ class RandomFrames:
         return self.sealed(body + tail)
 
     def sealed(self, content):
-        """`content` (header, body, tail), cut to the length of a frame, with its tag."""
+        """Truncate `content` (header, body, tail) to the frame size, and seal it."""
         content = content[: wire.FRAME_MAX - wire.TAG_SIZE]
         buf = bytearray(content) + bytearray(wire.TAG_SIZE)
         self._secrets.seal(buf, len(content))
@@ -60,7 +62,7 @@ class RandomFrames:
         return rng.pick(self.data)
 
     def _entries(self, kind):
-        """The tail of a message with up to four entries."""
+        """Return the encoded tail of a message with up to four random entries."""
         message = Message()
         message.type = kind
         for _ in range(self._rng.below(5)):

@@ -1,4 +1,4 @@
-"""Random frames and notes, as a host may hear them, for tests of recordings and of the history."""
+"""Random frames and notes, as a host might record them, for tests of recordings and history."""
 
 from dataclasses import replace
 
@@ -31,10 +31,10 @@ NODES = 5
 
 
 class RandomRecording:
-    """`items(n)`: the next `n` items, each a `ReceivedFrame` or a `Note`.
+    """A generator of `ReceivedFrame` and `Note` items; `items(n)` returns the next `n`.
 
-    Nodes elect and commit, reboot, fall silent; the radio loses and damages; among it come frames
-    of any kind with anything in them, polls of our own, and notes.
+    Nodes elect leaders, commit, restart and go silent, and the radio loses and corrupts frames.
+    Arbitrary frames, the host's own polls, and notes are mixed in.
     """
 
     def __init__(self, seed):
@@ -61,7 +61,7 @@ class RandomRecording:
         if how == 0:
             return Note(self.now_ms, rng.pick((None, 1)), "a note: ♛ %d" % rng.below(9))
         if how == 1:
-            return self._heard(rng.damaged(self._frames.some())[:FRAME_MAX])
+            return self._received(rng.damaged(self._frames.some())[:FRAME_MAX])
         if how == 2:
             frame = self._frames.some(type=POLL, src=0xE0)
             return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, ours=True)
@@ -70,32 +70,32 @@ class RandomRecording:
             codec.seq += 1
             header = {"src": NODES, "incarnation": 1, "epoch": codec.epoch, "seq": codec.seq}
             header |= {"term": self._term, "commit_index": 1, "applied_index": 1}
-            return self._heard(self._frames.some(**header))
+            return self._received(self._frames.some(**header))
         return self._of_node(1 + rng.below(NODES))
 
     def _of_node(self, node):
         rng = self._rng
         codec = self._codecs[node]
         if rng.one_in(10):
-            codec.seq += 1  # a frame that is not heard
+            codec.seq += 1  # a lost frame
         if rng.one_in(100):
             codec.epoch += 1
             codec.seq = 0
         if rng.one_in(60):
             self._term += 1
             self._leader = node
-            return self._says(node, VOTE_REQUEST, last_index=self._sent)
+            return self._frame_from(node, VOTE_REQUEST, last_index=self._sent)
         if node == self._leader:
             return self._append(node)
         kind = rng.pick((ACK, ACK, ACK, STATUS, VOTE))
         if kind == VOTE:
-            return self._says(node, VOTE, self._leader, flags=GRANTED)
-        make_message = {"applied_index": self._sent, "digest": self._store.digest()}
+            return self._frame_from(node, VOTE, self._leader, flags=GRANTED)
+        fields = {"applied_index": self._sent, "digest": self._store.digest()}
         if kind == ACK:
-            return self._says(node, ACK, flags=SUCCESS, index=self._sent, heap=9, **make_message)
-        heard = self._says(node, STATUS, commit_index=self._sent, role=FOLLOWER, **make_message)
-        heard.store = self._store.snapshot()
-        return heard
+            return self._frame_from(node, ACK, flags=SUCCESS, index=self._sent, heap=9, **fields)
+        received = self._frame_from(node, STATUS, commit_index=self._sent, role=FOLLOWER, **fields)
+        received.store = self._store.snapshot()
+        return received
 
     def _append(self, node):
         """Commit all entries so far, and append one more."""
@@ -108,18 +108,18 @@ class RandomRecording:
         self._sent += 1
         header = {"prev_index": prev, "prev_term": self._log[prev - 1][0] if prev else 0}
         entries = [self._log[prev]]
-        return self._says(node, APPEND, commit_index=prev, entries=entries, **header)
+        return self._frame_from(node, APPEND, commit_index=prev, entries=entries, **header)
 
-    def _says(self, node, kind, dst=EVERYONE, **fields):
+    def _frame_from(self, node, kind, dst=EVERYONE, **fields):
         message = make_message(kind, node, self._term, dst=dst, **fields)
         buf = bytearray(FRAME_MAX)
-        return self._heard(bytes(buf[: self._codecs[node].encode(message, buf)]))
+        return self._received(bytes(buf[: self._codecs[node].encode(message, buf)]))
 
-    def _heard(self, frame):
+    def _received(self, frame):
         header = self.now_ms & 0xFFFF, -40, b"\2" * 6
         return ReceivedFrame.by(self._codecs[0], self.now_ms, frame, *header)
 
 
 def state(model):
-    """The state of `model` as text, to compare it; without a field that follows from the others."""
+    """Return the state of `model` as a string for comparison, without its derived field."""
     return repr(replace(model, _silence_ms=None))

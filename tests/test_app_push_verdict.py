@@ -1,4 +1,4 @@
-"""`raftnow app push` says only what the answers of the nodes prove."""
+"""`raftnow app push` reports only what the nodes' responses prove."""
 
 from types import SimpleNamespace
 
@@ -22,7 +22,7 @@ WORKS = report(NEW, NEW)
 
 
 def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
-    """(exit code, output) if the nodes give these `answers`, and the cluster runs `current`."""
+    """Return (exit code, output) when the nodes give `answers` and the cluster runs `current`."""
 
     def read(node, time, level, part):
         values = report(current, current) if level == LINEARIZABLE else answers[node - 1]

@@ -1,4 +1,4 @@
-"""Random arguments for every public method of the `cluster` object: the node does not notice."""
+"""Random arguments to the public methods of the `cluster` object never crash the node."""
 
 import inspect
 
@@ -51,7 +51,7 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
     assert len(valid) == len(parameters) - 1, "add the method to VALID_ARGUMENTS"
     nodes = Nodes()
 
-    # A valid value beside an odd one, or else the check of the first would hide all the others.
+    # Mix valid and invalid values, or the check of the first argument would mask all the others.
     @settings(max_examples=60, deadline=None, database=None)
     @given(st.sampled_from([1, 2, 3]), st.tuples(*[st.just(one) | ANYTHING for one in valid]))
     def check(node_id, arguments):

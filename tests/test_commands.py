@@ -26,7 +26,7 @@ from tests.demo_cluster import DemoCluster
 
 @pytest.fixture
 def garden(tmp_path, monkeypatch):
-    """A cluster of the user, whose file is in the current folder."""
+    """A demo cluster whose cluster.toml is in the working directory."""
     with DemoCluster(nodes=3) as one:
         one.cluster.save(tmp_path / "cluster.toml")
         monkeypatch.chdir(tmp_path)
@@ -34,35 +34,35 @@ def garden(tmp_path, monkeypatch):
 
 
 def raftnow(*words):
-    """Run a command; returns (exit code, output)."""
+    """Run a command, and return (exit code, output)."""
     done = CliRunner().invoke(cli.app, words)
     if isinstance(done.exception, UserError):
         return 1, done.output + str(done.exception)
     return done.exit_code, done.output
 
 
-def test_without_a_command_it_shows_a_few_correct_examples():
-    code, told = raftnow()
-    examples = re.findall(r"^raftnow (\w+)", told, re.M)
+def test_no_arguments_prints_a_few_valid_examples():
+    code, output = raftnow()
+    examples = re.findall(r"^raftnow (\w+)", output, re.M)
     assert code == 0 and 5 <= len(examples) <= 7
     for name in examples:
         assert raftnow(name, "--help")[0] == 0
 
 
-def test_a_fault_without_its_command_is_told_how():
-    code, told = raftnow("kill", "leader")
-    assert code == 2 and "raftnow fault kill leader" in told
+def test_bare_fault_name_suggests_the_fault_command():
+    code, output = raftnow("kill", "leader")
+    assert code == 2 and "raftnow fault kill leader" in output
 
 
-def test_commands_are_for_the_cluster_of_this_folder(garden, tmp_path, monkeypatch):
-    """But if a demo runs, they are for the demo: trying things must not change a real store."""
+def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_path, monkeypatch):
+    """A running demo takes precedence, so that experiments cannot change a real store."""
     monkeypatch.setattr(commands, "is_running", lambda path: False)
-    code, told = raftnow("get", "--json")
-    assert code == 0 and json.loads(told)["leader"] == 1
+    code, output = raftnow("get", "--json")
+    assert code == 0 and json.loads(output)["leader"] == 1
     (tmp_path / "below").mkdir()
     monkeypatch.chdir(tmp_path / "below")
-    code, told = raftnow("get", "1")
-    assert code == 0 and told.split()[-4:] == ["1", "0", "0", "0"]
+    code, output = raftnow("get", "1")
+    assert code == 0 and output.split()[-4:] == ["1", "0", "0", "0"]
     monkeypatch.setattr(commands, "is_running", lambda path: True)
     assert commands.find_cluster("") == str(commands.CLUSTER_FILE)
     assert commands.find_cluster("other.toml") == "other.toml"
@@ -71,8 +71,8 @@ def test_commands_are_for_the_cluster_of_this_folder(garden, tmp_path, monkeypat
 @pytest.mark.parametrize("words", ["get 99", "lesson nowhere"])
 def test_a_missing_key_or_lesson_gives_an_error(garden, monkeypatch, words):
     monkeypatch.setattr(commands, "is_running", lambda path: False)
-    code, told = raftnow(*words.split())
-    assert code == 1 and "there is no " in told and words.split()[1] in told
+    code, output = raftnow(*words.split())
+    assert code == 1 and "there is no " in output and words.split()[1] in output
 
 
 LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seconds 2"
@@ -82,8 +82,8 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 @pytest.mark.parametrize(
     "why", ["serves 4 clients already", "wrong secret", "only another cluster"]
 )
-def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch, words, why):
-    if words != "status":  # it looks for a shorter time than a silent collector has
+def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
+    if words != "status":  # `status` finishes before the collector timeout anyway
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
     monkeypatch.setattr(commands, "is_running", lambda path: False)
     for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
@@ -96,28 +96,27 @@ def test_if_the_cluster_cannot_be_heard_the_reason_is_shown(garden, monkeypatch,
     else:
         known.name = "another"
     known.save()
-    code, told = raftnow(*words.split())
-    assert why in told and "down: no leader" not in told and code == ("watch" not in words)
+    code, output = raftnow(*words.split())
+    assert why in output and "down: no leader" not in output and code == ("watch" not in words)
 
 
 def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
-    """After 'set light on', 'set light 0' does not switch it off: the value is then the text 0,
-    which is true in a program."""
+    """After 'set light on', 'set light 0' stores the string "0", which is truthy in an app."""
     monkeypatch.setattr(commands, "is_running", lambda path: False)
     assert "holds a string" not in raftnow("set", "light", "on")[1]
-    code, told = raftnow("set", "light", "0")
-    assert code == 0 and "for an integer, delete it first" in told
+    code, output = raftnow("set", "light", "0")
+    assert code == 0 and "for an integer, delete it first" in output
     assert raftnow("delete", "light")[0] == 0
     assert "holds a string" not in raftnow("set", "light", "0")[1]
 
 
-ESCAPE = "\x1b]0;mine\x07\x9b2J"  # renames the window, and clears it
+ESCAPE = "\x1b]0;mine\x07\x9b2J"  # sets the terminal's title, and clears the screen
 
 
-def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypatch, capsys):
+def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monkeypatch, capsys):
     """The text may come from a scenario, a recording, a backup, a cluster file, or an app."""
 
-    def told(*words):
+    def output(*words):
         monkeypatch.setattr("sys.argv", ["raftnow", *words])
         with pytest.raises(SystemExit):
             cli.main()
@@ -141,12 +140,12 @@ def test_text_from_others_cannot_control_the_terminal(garden, tmp_path, monkeypa
         "status --cluster other.toml",
         "app",
     ):
-        said = told(*words.split())
+        said = output(*words.split())
         assert "mine" in said and all(map(str.isprintable, said.splitlines())), (words, said)
 
 
-def test_a_file_with_an_old_code_page_takes_all_that_is_printed(tmp_path):
-    """As on Windows before Python 3.15. It lacks the ✔."""
+def test_output_survives_a_legacy_code_page(tmp_path):
+    """Redirected output on Windows before Python 3.15 uses a code page that lacks ✔."""
     record = tmp_path / "one.raftlog"
     RecordingWriter(record, [header(1, 1)]).close()
     command = [sys.executable, "-m", "raftnow", "check", record]
@@ -162,32 +161,32 @@ def test_commands_print_only_with_the_safe_function():
 
 
 @pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])
-def test_the_command_for_a_missing_package_only_installs_it(garden, monkeypatch, extra, package):
+def test_missing_optional_package_gives_an_install_hint(garden, monkeypatch, extra, package):
     for name in list(sys.modules):
         ours = name.endswith((".host_ui.web_server", ".tools.boards.flash", ".tools.boards.chip"))
         if ours or name.split(".")[0] == package:
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, package, None)
     monkeypatch.setattr(sys, "prefix", str(ROOT / "build" / "venv"))
-    code, told = raftnow(extra)  # the command has the same name
-    assert code == 1 and re.search(package + r"\S* is not installed", told)
-    assert "'make setup FOR=%s'" % extra in told
+    code, output = raftnow(extra)  # the command has the same name
+    assert code == 1 and re.search(package + r"\S* is not installed", output)
+    assert "'make setup FOR=%s'" % extra in output
 
 
 def test_help_lists_every_command_on_one_screen():
-    code, told = raftnow("--help")
-    assert code == 0 and len(told.splitlines()) <= 40 and max(map(len, told.splitlines())) <= 80
+    code, output = raftnow("--help")
+    assert code == 0 and len(output.splitlines()) <= 40 and max(map(len, output.splitlines())) <= 80
     defined = {
         name
         for module in set(cli.MODULES.values())
         for name in typer.main.get_group(sys.modules["raftnow.tools.cli." + module].group).commands
     }
-    assert set(re.findall(r"^  (\w+) ", told, re.M)) == defined
+    assert set(re.findall(r"^  (\w+) ", output, re.M)) == defined
 
 
 def test_a_misspelled_command_gets_a_suggestion():
-    code, told = raftnow("stauts")
-    assert code == 2 and "'status'" in told
+    code, output = raftnow("stauts")
+    assert code == 2 and "'status'" in output
 
 
 @pytest.mark.parametrize(
@@ -208,15 +207,15 @@ def test_without_a_screen_a_lesson_can_be_played_as_text(monkeypatch):
     for name in ("DISPLAY", "WAYLAND_DISPLAY"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("sys.platform", "linux")
-    code, told = raftnow("lesson", "split_vote")
+    code, output = raftnow("lesson", "split_vote")
     assert code == 1
-    code, told = raftnow(*re.search("'raftnow (.+?)'", told)[1].split())
-    assert code == 0 and "leads" in told
+    code, output = raftnow(*re.search("'raftnow (.+?)'", output)[1].split())
+    assert code == 0 and "leads" in output
 
 
-def test_a_collector_that_is_not_plugged_in(garden):
-    code, told = raftnow("bridge", "--serial", "/dev/ttyNONE")
-    assert (code, told) == (1, "raftnow: cannot open /dev/ttyNONE: No such file or directory\n")
+def test_unplugged_collector_gives_a_one_line_error(garden):
+    code, output = raftnow("bridge", "--serial", "/dev/ttyNONE")
+    assert (code, output) == (1, "raftnow: cannot open /dev/ttyNONE: No such file or directory\n")
 
 
 def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
@@ -225,25 +224,25 @@ def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
 
     monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
     monkeypatch.setattr(images, "CACHE", tmp_path)
-    code, told = raftnow("flash", "--all", "--dry-run")
+    code, output = raftnow("flash", "--all", "--dry-run")
     assert code == 0
     for kind in images.KINDS:
-        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in told
+        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
 
 
-def test_without_a_node_there_is_no_empty_table(monkeypatch):
+def test_get_reports_an_error_if_no_node_answers(monkeypatch):
     monkeypatch.setattr(store, "ANSWER_S", 0.4)
     with DemoCluster(nodes=1) as one:
         one.kill(1)
         one.sleep(1)
-        code, told = raftnow("get", "--cluster", str(one.cluster.path))
-    assert code == 1 and "no node answers" in told
+        code, output = raftnow("get", "--cluster", str(one.cluster.path))
+    assert code == 1 and "no node answers" in output
 
 
 @pytest.mark.parametrize("is_there", [True, False])
 @pytest.mark.needs("qt")
-def test_a_screen_that_does_not_answer_is_not_used(monkeypatch, capsys, is_there):
-    """Qt would end the program, or wait for ever."""
+def test_unresponsive_display_is_not_used(monkeypatch, capsys, is_there):
+    """Qt would abort the process, or hang."""
     monkeypatch.delenv("WAYLAND_DISPLAY", raising=False)
     monkeypatch.delenv("QT_QPA_PLATFORM", raising=False)
     monkeypatch.setattr(view, "SCREEN_S", 1)

@@ -1,4 +1,4 @@
-"""The documents are right: generated tables, rules, links and commands."""
+"""Consistency of the docs with the code: generated tables, rules, links and commands."""
 
 import doctest
 import pkgutil
@@ -35,7 +35,7 @@ def test_the_generated_parts_are_up_to_date(path):
         assert other != text and tables.rewritten(path, other) == text
 
 
-def test_a_document_without_a_part_is_rejected():
+def test_document_without_a_generated_section_is_rejected():
     with pytest.raises(ValueError, match="inside.md has no part 'chip'"):
         tables.rewritten(tables.INSIDE, "")
 
@@ -45,7 +45,7 @@ def test_the_example_in_the_docstring_of_the_core_runs():
     assert attempted and not failed
 
 
-def test_there_are_rules():
+def test_rules_table_is_parsed():
     assert len(RULES) >= 15
 
 
@@ -55,15 +55,15 @@ def test_every_rule_names_a_function_and_a_test_that_exist(function, test):
     assert "\ndef %s(" % test in TESTS, test
 
 
-def test_every_target_that_a_document_names_exists():
+def test_every_documented_make_target_exists():
     targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
     for document in DOCUMENTS:
         named = set(re.findall(r"`make ([a-z-]+)", document.read_text()))
         assert named <= targets, (document.name, named - targets)
 
 
-def test_a_new_cluster_file_takes_each_setting_that_a_document_names(tmp_path):
-    """A reader changes a line that is there, or writes a new one below [settings]."""
+def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
+    """A reader either edits an existing line, or adds one below [settings]."""
     file = tmp_path / "cluster.toml"
     named = set()
     for document in (ROOT / "docs").glob("*.md"):
@@ -158,7 +158,7 @@ def test_no_file_names_a_machine_or_a_package_host():
 
 
 @pytest.mark.slow
-def test_the_site_is_made_and_loads_nothing_from_elsewhere():
+def test_site_builds_and_loads_no_external_resources():
     done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     pages = list((ROOT / "build" / "site").rglob("*.html"))

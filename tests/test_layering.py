@@ -38,7 +38,7 @@ def test_board_code_imports_only_what_a_board_has(path):
 
 
 @pytest.mark.parametrize("path", BOARD_FILES, ids=lambda path: str(path.relative_to(ROOT)))
-def test_no_board_file_knows_where_it_runs(path):
+def test_board_code_has_no_platform_checks(path):
     found = re.search(r"sys\.platform|\bunix\b|\bfakes?\b", path.read_text())
     assert found is None, found
 
@@ -69,8 +69,10 @@ def test_a_foreign_import_is_found():
 
 
 def foreign_writes(text):
-    """The places where a module changes an attribute of another module's object. Every module may
-    fill in frames (`message`, `answer`)."""
+    """Yield the assignments in `text` to attributes of another module's objects.
+
+    Any module may fill in messages (`message`, `answer`).
+    """
     tree = ast.parse(text)
     own = {target.attr for target in written(tree) if is_self(target.value)}
     for part in ast.walk(tree):
@@ -84,7 +86,7 @@ def foreign_writes(text):
 
 
 def written(tree):
-    """The attributes that are assigned anywhere in `tree`."""
+    """Yield the attributes that are assigned anywhere in `tree`."""
     for part in ast.walk(tree):
         if isinstance(part, ast.Attribute) and isinstance(part.ctx, ast.Store):
             yield part
@@ -117,8 +119,7 @@ TYPE_IMPORTS = ("TYPE_CHECKING = ", "if TYPE_CHECKING:")
 
 
 def code_lines(text):
-    """The number of lines with code: without docstrings, comments, empty lines, and the imports
-    that only type hints need."""
+    """Count lines of code, excluding docstrings, comments, blank lines and type-only imports."""
     documented = ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
     skipped = set()
     for part in ast.walk(ast.parse(text)):
@@ -133,7 +134,7 @@ def code_lines(text):
     return len(lines - skipped)
 
 
-def test_the_core_is_read_in_an_hour():
+def test_core_stays_within_its_line_budget():
     core = [path for path in BOARD_FILES if path.parent.name == "raft"]
     lines = {path.name: code_lines(path.read_text()) for path in core}
     assert max(lines.values()) <= 280 and sum(lines.values()) < 3000, lines
@@ -144,7 +145,7 @@ def test_comments_and_docstrings_do_not_count_as_code():
     assert code_lines(text + "    # soon\n    return NAME  # now\n") == 4
 
 
-def test_no_part_of_a_node_knows_the_driver():
+def test_node_components_do_not_reference_the_driver():
     users = set()
     for path in BOARD_FILES:
         for node in ast.walk(ast.parse(path.read_text())):
@@ -155,7 +156,7 @@ def test_no_part_of_a_node_knows_the_driver():
 
 
 def unnoticed_changes(text: str) -> list[str]:
-    """The calls and assignments in `text` that may change the core without waking the driver."""
+    """Return the calls and assignments that may change the core without waking the driver."""
     found = []
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Call):

@@ -1,4 +1,4 @@
-"""Runs the portable tests in MicroPython for a host."""
+"""The portable tests, run on a host build of MicroPython."""
 
 import subprocess
 

@@ -1,7 +1,7 @@
-"""Runs the portable tests in the official MicroPython for a chip.
+"""The portable tests, run on the official MicroPython build for a chip.
 
-There, small integers end at 2**30, and ticks start again after that. In MicroPython for a host,
-they do not."""
+Unlike in a host build, small integers end at 2**30 there, and ticks wrap around at that value.
+"""
 
 import functools
 import json
@@ -42,8 +42,10 @@ __import__(sys.argv[0])
 
 @functools.cache
 def application():
-    """The official application, with the firmware and its portable tests. For a chip, it would be
-    too big."""
+    """Return the official application with the firmware and the portable tests frozen in.
+
+    It would be too big for a real chip.
+    """
     paths = (ROOT / "tests" / "portable").glob("*.py")
     tests = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
     tests |= {"raftnow/tools/" + name: (ROOT / "tools" / name).read_bytes() for name in STAND_INS}
@@ -51,7 +53,7 @@ def application():
 
 
 def run(*arguments):
-    """Run a module of tests/portable with arguments; returns its output."""
+    """Run a module of tests/portable with arguments, and return its output."""
     text = json.dumps(["tests.portable." + arguments[0], *arguments[1:]]).encode()
     with OfficialInterpreter(application(), HEAP_BYTES, WRAP_MS - LEAD_MS) as python:
         python.put(ARGUMENTS_AT, bytes([len(text)]) + text)
@@ -79,7 +81,7 @@ def test_a_failure_is_noticed():
         run("no_such_module")
 
 
-# A new flash chip, in the place of the one that MicroPython looks for.
+# A blank flash device that replaces the one MicroPython looks for.
 FLASHBDEV = b"""
 class Blank:
     data = bytearray(b"\\xff" * 65536)
@@ -102,7 +104,7 @@ bdev = Blank()
 """
 
 
-def test_a_board_that_has_only_the_image_says_what_to_do():
+def test_unconfigured_board_prints_setup_instructions():
     start = b"import _boot; exec(open('main.py').read())"
     modules = {"inisetup.py": BLANK.encode(), "flashbdev.py": FLASHBDEV, "start.py": start}
     with OfficialInterpreter(with_firmware(modules)) as python:
@@ -110,7 +112,7 @@ def test_a_board_that_has_only_the_image_says_what_to_do():
 
 
 def run_source(source: str) -> list[str]:
-    """Run `source` beside the firmware; returns the lines that it prints."""
+    """Run `source` with the firmware importable, and return the lines that it prints."""
     with OfficialInterpreter(with_firmware({"start.py": source.encode()})) as python:
         return python.run("start").splitlines()
 

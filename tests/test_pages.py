@@ -1,4 +1,4 @@
-"""All commands in README and docs/ exist. Those for makers and teachers are run."""
+"""All commands in README and docs/ exist, and those in the tutorials run successfully."""
 
 import re
 import shlex
@@ -18,7 +18,7 @@ from rigs import __main__ as rigs
 
 PAGES = ["README.md", "CONTRIBUTING.md"]
 PAGES += sorted("docs/" + path.name for path in ROOT.glob("docs/*.md"))
-# These need USB, a window or a person, so only their arguments are checked here.
+# These need USB, a display or user input, so only their arguments are checked here.
 NOT_RUN = r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
 NOT_RUN += r"|fault \S+[.]faults"
 CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}  # these read a file
@@ -26,7 +26,7 @@ DEGRADED = 3  # the exit code of `status` if a node is off
 
 
 def blocks(page):
-    """The commands in the code blocks of a page, in order, as lists of words."""
+    """Return the commands in a page's code blocks, in order, as lists of words."""
     text = "".join(re.findall(r"```sh\n(.*?)```", (ROOT / page).read_text(), re.S))
     return [shlex.split(line, comments=True) for line in text.splitlines()]
 
@@ -37,8 +37,8 @@ def check(words):
         done = subprocess.run(
             ["make", "-n", *words[1:]], cwd=ROOT, capture_output=True, text=True, check=True
         )
-        for said in re.findall(r"bin/(?:python -m )?((?:raftnow|rigs) .*)", done.stdout):
-            check(shlex.split(said))
+        for line in re.findall(r"bin/(?:python -m )?((?:raftnow|rigs) .*)", done.stdout):
+            check(shlex.split(line))
     elif words[0] in ("raftnow", "rigs"):
         command = typer.main.get_command(cli.app if words[0] == "raftnow" else rigs.group)
         name, *words = words
@@ -63,8 +63,8 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("page", ["try-it", "your-app", "run-a-cluster", "teaching"])
 @pytest.mark.slow
-def test_commands_do_what_the_page_says(page, tmp_path, monkeypatch):
-    """They run one after another, with the demo that the page starts."""
+def test_tutorial_commands_succeed(page, tmp_path, monkeypatch):
+    """The commands run in order, against the demo that the page starts."""
     commands = blocks("docs/%s.md" % page)
     monkeypatch.chdir(tmp_path)
     file = str(tmp_path / "demo.toml")

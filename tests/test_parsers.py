@@ -1,7 +1,8 @@
-"""Code that reads bytes must survive any bytes. Hypothesis looks for input that breaks it.
+"""Property tests: every parser must survive arbitrary bytes.
 
-Each input that once broke something has its own test here. If one still breaks something, it is
-marked xfail(strict), until that is repaired."""
+Each input that once caused a failure has its own regression test here. One that still fails is
+marked xfail(strict) until the bug is fixed.
+"""
 
 import gc
 import inspect
@@ -41,7 +42,7 @@ SMALL = settings(max_examples=100, deadline=None)
 
 @st.composite
 def damaged(draw, data):
-    """`data` with a few bytes that are changed, removed or added."""
+    """Draw from `data`, and change, remove or insert a few bytes."""
     data = bytearray(draw(data))
     for _ in range(draw(st.integers(1, 3))):
         at = draw(st.integers(0, len(data)))
@@ -50,7 +51,7 @@ def damaged(draw, data):
 
 
 def nearly(data):
-    """`data`, or `data` with damage, or any bytes."""
+    """Return a strategy for valid `data`, corrupted `data`, or arbitrary bytes."""
     return st.one_of(data, damaged(data), st.binary(max_size=300))
 
 
@@ -64,7 +65,7 @@ def number_of(code):
 
 @st.composite
 def some_frame(draw, **given):
-    """A frame of any type, with a valid signature."""
+    """Draw a frame of any type, with a valid authentication tag."""
     kind = draw(st.sampled_from(sorted(TYPE_NAMES)))
     table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
     fields = {name: draw(given.get(name, number_of(code))) for name, code, _ in table}
@@ -78,7 +79,7 @@ resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(
 @given(st.one_of(nearly(some_frame()), resealed))
 @SMALL
 def test_the_codec_survives_every_frame(frame):
-    """The codec either rejects a frame, and counts why, or encodes it again to the same bytes."""
+    """The codec either drops a frame and counts the reason, or re-encodes it identically."""
     reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
     message, again = Message(), Message()
     reason = reader.decode(frame, len(frame), message)
@@ -112,7 +113,7 @@ AUTHENTICATOR = protocol.authenticator(SECRET)
 
 
 def datagram(*records):
-    """The datagram of a collector with these records, each (ticks, RSSI, MAC, frame)."""
+    """Return a collector datagram with these records, each (ticks, RSSI, MAC, frame)."""
     batch = protocol.Batch()
     for ticks_ms, rssi, mac, frame in records:
         batch.add(ticks_ms, rssi, mac, frame, len(frame))
@@ -124,7 +125,7 @@ some_datagram = st.lists(records, max_size=5).map(lambda several: datagram(*seve
 
 @st.composite
 def headed(draw):
-    """A valid head of a datagram, followed by any bytes."""
+    """Draw a valid datagram header, followed by arbitrary bytes."""
     kind = draw(st.sampled_from((protocol.WELCOME, protocol.REJECTED)))
     return protocol.head(kind) + draw(st.binary(max_size=40))
 
@@ -140,7 +141,7 @@ def test_every_datagram_can_be_read(data):
             assert protocol.read_frames(datagram(record))[1] == [record]
 
 
-# The files that people edit.
+# Configuration files.
 
 json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(),
@@ -162,7 +163,7 @@ IN_CONFIG = [
     st.dictionaries(st.text(), json_values, max_size=1),
 )
 @settings(max_examples=300, deadline=None)
-def test_a_config_is_rejected_with_a_sentence_or_can_be_used(changed, more):
+def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
     try:
         config = Config(NODE | changed | more)
     except ConfigError as error:
@@ -176,7 +177,7 @@ def test_a_config_is_rejected_with_a_sentence_or_can_be_used(changed, more):
 
 @given(st.one_of(any_file, json_values.map(lambda value: json.dumps(value).encode())))
 @SMALL
-def test_a_config_file_with_anything_in_it_is_rejected(tmp_path_factory, data):
+def test_arbitrary_config_file_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("config") / "config.json"
     path.write_bytes(data)
     with pytest.raises(ConfigError):
@@ -195,7 +196,7 @@ def test_a_deeply_nested_file_is_rejected(tmp_path):
 
 @given(any_file)
 @SMALL
-def test_a_cluster_file_with_anything_in_it_is_rejected(tmp_path_factory, data):
+def test_arbitrary_cluster_file_is_rejected(tmp_path_factory, data):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
     path.write_bytes(data)
     with pytest.raises(ClusterError):
@@ -207,14 +208,14 @@ names = st.text(st.characters(exclude_categories=["Cc", "Cs"]), min_size=1, max_
 
 @given(names, st.text())
 @SMALL
-def test_a_cluster_file_keeps_every_name_that_can_be_written(tmp_path_factory, name, host):
+def test_cluster_file_round_trips_every_encodable_name(tmp_path_factory, name, host):
     path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
     ClusterConfig(name, bytes(32), [1], host=host).save(path)
     loaded = ClusterConfig.load(path)
     assert (loaded.name, loaded.host) == (name, host)
 
 
-def test_a_name_that_cannot_be_written_leaves_the_file_as_it_was(tmp_path):
+def test_unencodable_name_leaves_the_cluster_file_unchanged(tmp_path):
     path = tmp_path / "cluster.toml"
     ClusterConfig("demo", bytes(32), [1]).save(path)
     with pytest.raises(ClusterError, match="cannot be written"):
@@ -226,14 +227,14 @@ def test_a_name_that_cannot_be_written_leaves_the_file_as_it_was(tmp_path):
 
 
 def found_in(image):
-    """What a journal recovers from `image`, as a tuple. Raises JournalDamaged."""
+    """Return the state recovered from `image` as a tuple, or raise JournalDamaged."""
     found = Journal(MemoryStorage(image)).recover()
     return found.identity, found.term, found.vote, found.epoch, found.snapshot, found.entries
 
 
 @st.composite
 def journal(draw):
-    """(image of a valid journal, [the end of each record])"""
+    """Draw (image of a valid journal, end offset of each record)."""
     storage = MemoryStorage()
     notes = Journal(storage)
     notes.recover()
@@ -255,7 +256,7 @@ def journal(draw):
 
 @given(journal(), st.data())
 @SMALL
-def test_a_journal_with_a_few_bytes_changed_is_damaged_or_as_it_was(written, data):
+def test_corrupted_journal_is_reported_or_recovers_a_prefix(written, data):
     image, ends = written
     storage = MemoryStorage(data.draw(nearly(st.just(image))))
     try:
@@ -271,7 +272,7 @@ def test_a_journal_with_a_few_bytes_changed_is_damaged_or_as_it_was(written, dat
 
 
 class AnyRecord(Journal):
-    """Writes complete records with any type and contents."""
+    """A journal that writes well-framed records with any type and payload."""
 
     def record(self, kind, payload):
         storage = MemoryStorage()
@@ -293,7 +294,7 @@ class AnyRecord(Journal):
         (2, b"", "unknown record type 2"),
     ],
 )
-def test_a_whole_record_that_nobody_writes_is_damage(kind, payload, why):
+def test_well_framed_but_invalid_record_is_damage(kind, payload, why):
     storage = MemoryStorage()
     notes = AnyRecord(storage)
     notes.recover()
@@ -303,7 +304,7 @@ def test_a_whole_record_that_nobody_writes_is_damage(kind, payload, why):
         found_in(storage.image)
 
 
-# State machines, and what else is in a snapshot.
+# State machines, and the other contents of a snapshot.
 
 COMMANDS = {
     KeyValueStore: [set_command(1, "v"), add_command("größe", 300), delete_command(2)],
@@ -320,7 +321,7 @@ def test_a_state_machine_survives_every_command_and_snapshot(state_machine, data
         before = one.snapshot()
         code = one.apply(command)
         assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
-    state_machine().restore(one.snapshot())  # whatever was applied, a node can start again
+    state_machine().restore(one.snapshot())  # any reachable state must be restorable
     snapshot_data = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()
     try:
@@ -345,17 +346,16 @@ def test_a_configuration_is_decoded_or_rejected(data):
 
 @given(st.lists(some_frame(src=st.integers(0, 4), dst=st.sampled_from((1, 255))), max_size=30))
 @settings(max_examples=60, deadline=None)
-def test_a_node_survives_every_signed_frame(heard):
+def test_a_node_survives_every_signed_frame(received):
     testbed = Testbed()
     testbed.boot(1)
     testbed.run(100)
-    testbed.deliver_to(1, *heard)
+    testbed.deliver_to(1, *received)
     testbed.boot(1)
 
 
 def growth(turn, times):
-    """By how many bytes the memory in use grows during `times` calls of `turn()`, after as many
-    calls before."""
+    """Return the memory growth (bytes) over `times` calls of `turn`, after an equal warm-up."""
     tracemalloc.start()
     held = []
     for _ in range(2):
@@ -368,11 +368,11 @@ def growth(turn, times):
 
 
 @pytest.mark.slow
-def test_a_nodes_memory_does_not_grow_with_what_it_hears():
+def test_node_memory_does_not_grow_with_received_frames():
     testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
     testbed.boot(1)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
-    testbed[1].storage.append = lambda record, sequence: None  # flash is not the heap's business
+    testbed[1].storage.append = lambda record, sequence: None  # real flash would use no heap
 
     def turn():
         testbed.deliver_to(
@@ -384,7 +384,7 @@ def test_a_nodes_memory_does_not_grow_with_what_it_hears():
 
 
 @pytest.mark.slow
-def test_a_clients_memory_does_not_grow_with_what_it_hears():
+def test_client_memory_does_not_grow_with_received_frames():
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
     frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
     now_ms = 0
@@ -392,8 +392,8 @@ def test_a_clients_memory_does_not_grow_with_what_it_hears():
     def turn():
         nonlocal now_ms
         now_ms += 100
-        heard = [(0, -40, bytes(6), frames.some(src=src)) for src in (1, 2, 3)]
-        client.datagram(datagram(*heard), now_ms)
+        received = [(0, -40, bytes(6), frames.some(src=src)) for src in (1, 2, 3)]
+        client.datagram(datagram(*received), now_ms)
         client.set(1, 0, 1, now_ms)
         client.tick(now_ms)
         client.outgoing(), client.received(), client.finished()
@@ -403,16 +403,16 @@ def test_a_clients_memory_does_not_grow_with_what_it_hears():
 
 @given(st.lists(nearly(some_datagram)))
 @SMALL
-def test_a_client_survives_every_datagram(heard):
+def test_a_client_survives_every_datagram(received):
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
-    for at, data in enumerate(heard):
+    for at, data in enumerate(received):
         client.datagram(data, 100 * at)
         client.tick(100 * at)
     assert len(client.received()) >= client.frames
 
 
 def test_a_wrong_configuration_does_not_stop_a_client():
-    """The members are read, and a STATUS comes with 20 wrong bytes: the client asks again."""
+    """A Status answers a membership read with 20 invalid bytes, so the client retries."""
     client = Client(CLUSTER, SECRET, Rng(1).bytes)
     client._handshake.drop_reason = lambda message, now_ms: None
     reading = client.read(1, 0, part=MEMBERS)
@@ -420,7 +420,7 @@ def test_a_wrong_configuration_does_not_stop_a_client():
     asked = {"dst": client.id, "request": reading.request, "part": MEMBERS}
     for at_ms, data in enumerate((b"\xff" * 20, members.encode()), 1):
         assert not reading.finished
-        said = {"type": STATUS, "src": 1, "incarnation": 1, "seq": 1, "total": len(data)}
-        frame = FRAMES.made(said | asked, data)
+        fields = {"type": STATUS, "src": 1, "incarnation": 1, "seq": 1, "total": len(data)}
+        frame = FRAMES.made(fields | asked, data)
         client.datagram(datagram((0, -40, bytes(6), frame)), at_ms)
     assert reading.values == members.members

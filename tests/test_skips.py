@@ -1,4 +1,4 @@
-"""A test whose needs are missing is skipped with a hint, except in CI, where it fails."""
+"""A test with a missing dependency is skipped with a hint, except in CI, where it fails."""
 
 import pytest
 

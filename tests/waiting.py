@@ -1,4 +1,4 @@
-"""How long tests wait. No test may fail because the host is busy."""
+"""A generous wait for conditions, so that no test fails because the host is busy."""
 
 import time
 from collections.abc import Callable

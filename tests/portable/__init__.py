@@ -1,11 +1,12 @@
-"""Tests that run on a board's interpreter, too. What they stand on:
+"""Tests that run on both CPython and MicroPython.
 
-table             a few cores, whose messages a test moves: for the rules of the protocol
-testbed           boards with real drivers: the test controls radio, flash and time
-backends          both kinds of storage backends behind one handle
-folder            files that are the same on both interpreters
+Helpers:
+    network   Raft cores whose messages the test delivers, for testing protocol rules
+    testbed   nodes with real drivers; the test controls radio, flash and time
+    backends  both journal storage backends behind one interface
+    folder    a temporary folder that works on both interpreters
 
-Of tools.sim: rng, random numbers that are the same on both; memory_flash, a chip's raw flash;
-memory_storage, a storage for a journal, and an identity; memory_broker, a router and an MQTT
-broker.
+From tools.sim they use rng (the same random numbers on both interpreters), memory_flash (raw
+flash), memory_storage (journal storage and node identity) and memory_broker (a router and an MQTT
+broker).
 """

@@ -1,4 +1,4 @@
-"""Both kinds of storage backends with the same methods, so that the same tests run on both."""
+"""Both journal storage backends behind one interface, so that the same tests run on both."""
 
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash
@@ -9,18 +9,18 @@ _ring = bytearray(8 * SECTOR)
 
 
 class RingBackend:
-    """A journal's storage on raw flash. `flash` is the chip."""
+    """Journal storage on raw flash; `flash` is the simulated flash chip."""
 
     name = "ring"
 
     def __init__(self):
-        # All tests share one image: MicroPython's heap seldom has space for another one.
+        # All tests share one flash image: MicroPython's heap rarely has space for a second one.
         self.flash = MemoryFlash(8, Rng(1), _ring)
         for at in range(0, len(_ring), SECTOR):
             _ring[at : at + SECTOR] = ERASED
 
     def open(self):
-        """The node restarts: a new storage on the same medium."""
+        """Simulate a restart: return a new storage object on the same medium."""
         self.flash.power_on()
         self.storage = Watched(RingStorage(self.flash), self._locate)
         return self.storage
@@ -39,7 +39,7 @@ class RingBackend:
 
 
 class Memory:
-    """The storage that other tests use."""
+    """The in-memory storage that the other tests use."""
 
     name = "memory"
 
@@ -64,7 +64,7 @@ BACKENDS = (RingBackend, Memory)
 
 
 class Watched:
-    """A storage that notes where the first records are: `records`, each (begin, end)."""
+    """A storage wrapper that keeps the (begin, end) offsets of the first records in `records`."""
 
     def __init__(self, storage, locate):
         self._storage = storage

@@ -1,8 +1,8 @@
-"""Marks the slow tests here, which cannot import pytest because they also run on MicroPython."""
+"""Marks for slow tests, which cannot import pytest because they also run on MicroPython."""
 
 import pytest
 
-SLOW = {"test_a_router_that_restarts_moves_and_rejects"}
+SLOW = {"test_gateway_recovers_from_router_restarts_channel_changes_and_rejections"}
 
 
 def pytest_itemcollected(item):

@@ -5,10 +5,10 @@ import sys
 
 
 class TemporaryFolder:
-    """`with TemporaryFolder(name):` the present folder is an empty one in build/."""
+    """A context manager that changes the working directory to an empty folder in build/."""
 
     def __init__(self, name):
-        self._name = name + "." + sys.implementation.name  # both may run at once
+        self._name = name + "." + sys.implementation.name  # both interpreters may run at once
 
     def __enter__(self):
         self._back = os.getcwd()

@@ -1,4 +1,4 @@
-"""A few Raft cores without radio, flash or clock: the tests deliver the messages, and set the time.
+"""Raft cores without radio, flash or clock: the test delivers messages and advances time.
 
 Runs on CPython and on MicroPython.
 """
@@ -28,13 +28,13 @@ from raftnow.raft.settings import Settings
 from raftnow.raft.wire import FRAME_MAX, Codec
 
 SECRET = b"0123456789abcdef"
-LONG_MS = 1000  # longer than any timeout or promise
+LONG_MS = 1000  # longer than any timeout or lease grant
 
-begin_ms = 0  # when a Network begins; run.py may set it
+begin_ms = 0  # start time of each Network; run.py may override it
 
 
 def raises(error, function, *arguments):
-    """The exception of class `error` that the call raises; AssertionError if it raises none."""
+    """Assert that the call raises `error`, and return the exception."""
     try:
         function(*arguments)
     except error as caught:
@@ -43,8 +43,10 @@ def raises(error, function, *arguments):
 
 
 def holding(values, store=None):
-    """`store`, or a new KeyValueStore, that holds nothing but `values`: {key: value}, or a list
-    of the values from key 0 on."""
+    """Return `store`, or a new KeyValueStore, with exactly the contents `values`.
+
+    `values` is a dict, or a list of the values for keys 0, 1, 2, ...
+    """
     store = store or KeyValueStore()
     values = values if isinstance(values, dict) else dict(enumerate(values))
     for key in store.keys():
@@ -55,12 +57,12 @@ def holding(values, store=None):
 
 
 def name(node_id):
-    """The identity of node `node_id`, in its first life."""
+    """Return the identity of the first incarnation of `node_id`."""
     return identity(node_id, 1)
 
 
 def make_message(type, src, term=0, **fields):
-    """The Message that node `src`, in its first life, says to all."""
+    """Return a broadcast Message from the first incarnation of node `src`."""
     message = Message()
     message.type, message.src, message.term, message.dst = type, src, term, EVERYONE
     message.incarnation = message.dst_incarnation = message.epoch = 1
@@ -75,7 +77,7 @@ def voters_of(ids):
 
 
 class Member:
-    """One core, and what is durable of it."""
+    """One Raft core and its durable state."""
 
     def __init__(self, node_id, voters, durable=None, settings=None):
         self.durable = durable or {"term": 0, "vote": 0, "entries": [], "snapshot": None}
@@ -110,20 +112,23 @@ class Member:
 
 
 class Network:
-    """Cores 1..n. All answer the leader, and at once, or with `in_turn` as nodes do.
-    `frames` holds (src, dst, bytes) on their way, oldest first."""
+    """Raft cores with ids 1..n.
+
+    By default, all followers ack immediately; with `in_turn` they follow the ack schedule, as real
+    nodes do. `frames` holds the (src, dst, bytes) in flight, oldest first.
+    """
 
     def __init__(self, n=3, settings=None, in_turn=False):
         self.settings = settings or Settings()
         self.in_turn = in_turn
-        self.first = range(1, n + 1)  # who votes from the beginning
+        self.first = range(1, n + 1)  # the initial voters
         self.voters = list(self.first)
         self.now_ms = begin_ms
         self.members = {}
         self.frames = []
-        self.ears = Codec(1, SecretRing(SECRET), 0, 1, 1)
-        self.cut = set()  # (src, dst) pairs over which nothing passes
-        self.told = []  # (request, code, index) of each RESULT
+        self.decoder = Codec(1, SecretRing(SECRET), 0, 1, 1)
+        self.cut = set()  # (src, dst) links that drop all frames
+        self.sent_results = []  # (request, code, index) of each RESULT
         for node_id in self.voters:
             self._start_member(node_id, None)
 
@@ -136,18 +141,18 @@ class Network:
         return self.members[node_id].raft
 
     def crash(self, node_id):
-        """Power cut and restart: only what is durable comes back."""
+        """Simulate a power cut and restart: only durable state survives."""
         self._start_member(node_id, self.members[node_id].durable)
 
     def answer(self, node_id):
-        """What `node_id` owes, it says now."""
+        """Make `node_id` queue its pending ack or vote now."""
         ack_state = self[node_id].ack_state
         if ack_state.due_ms is not None or ack_state.wait_ms is not None:
             ack_state.wait_ms = 0
             reply_if_due(self[node_id])
 
     def flush(self, node_id):
-        """The driver's duties for one member, in their order."""
+        """Do the driver's work for one member: persist, send, apply."""
         member = self.members[node_id]
         if member.raft.ack_state.vote or not self.in_turn:
             self.answer(node_id)
@@ -178,7 +183,7 @@ class Network:
             if not self.in_turn:
                 message.ack_mask = (1 << len(self[src].configuration.members)) - 1
         elif message.type == RESULT:
-            self.told.append((message.request, message.code, message.index))
+            self.sent_results.append((message.request, message.code, message.index))
         frame = bytes(buf[: self.members[src].codec.encode(message, buf)])
         for dst in self.voters:
             if dst == src or (src, dst) in self.cut:
@@ -187,13 +192,13 @@ class Network:
                 self.frames.append((src, dst, frame))
 
     def read(self, frame):
-        """The Message in it."""
+        """Decode `frame` into a Message."""
         message = Message()
-        assert self.ears.decode(frame, len(frame), message) is None
+        assert self.decoder.decode(frame, len(frame), message) is None
         return message
 
     def deliver(self, dst, frame):
-        """Give one frame to `dst`, and do its duties."""
+        """Deliver one frame to `dst` and process the resulting work."""
         message = self.read(frame)
         self[dst].step(message, self.now_ms)
         if message.type == FORWARD:
@@ -205,22 +210,22 @@ class Network:
         self.flush(dst)
 
     def settle(self):
-        """Deliver until nothing is on its way."""
+        """Deliver frames until none is in flight."""
         for _ in range(1000):
             if not self.frames:
                 return
             _, dst, frame = self.frames.pop(0)
             self.deliver(dst, frame)
-        raise AssertionError("the members never stop talking")
+        raise AssertionError("the members never stop sending")
 
     def wait(self, ms):
-        """Let `ms` pass for all, who do nothing yet."""
+        """Advance all clocks by `ms` without firing timers."""
         self.now_ms += ms
         for node_id in self.voters:
             self[node_id].now_ms = self.now_ms
 
     def tick(self, ms, only=None):
-        """Let `ms` pass for all, or for `only` these; what they say is not delivered yet."""
+        """Advance time by `ms` and tick all nodes, or those in `only`. Deliver no frames."""
         self.now_ms += ms
         for node_id in self.voters:
             if only is None or node_id in only:
@@ -228,17 +233,17 @@ class Network:
                 self.flush(node_id)
 
     def elect(self, node_id):
-        """Make `node_id` the leader of a new term: by now nobody hears the old one any more."""
+        """Let all timeouts expire, then elect `node_id` leader of a new term."""
         self.now_ms += LONG_MS
         self[node_id].election_at_ms = self.now_ms
         self.tick(0, [node_id])
         self.settle()
-        self.tick(0, [node_id])  # a lone voter leads in the step behind the write of its vote
+        self.tick(0, [node_id])  # a single voter leads one step after persisting its vote
         assert self[node_id].role == LEADER, "no majority for %d" % node_id
         self.replicate(node_id)
 
     def win_election(self, node_id, *helpers):
-        """Make `node_id` a leader that has not heard an ack yet; by default, everybody helps."""
+        """Elect `node_id` with the votes of `helpers` (default: all), but deliver no acks."""
         self.now_ms += LONG_MS
         self[node_id].election_at_ms = self.now_ms
         self.tick(0, [node_id])
@@ -256,7 +261,7 @@ class Network:
         return index
 
     def run_heartbeats(self, leader, rounds=4, ms=50):
-        """Time passes, everybody does what is due, and only `leader` does anything by itself."""
+        """Run `rounds` heartbeat intervals in which only the timers of `leader` fire."""
         for _ in range(rounds):
             self.now_ms += ms
             self[leader].tick(self.now_ms)
@@ -266,12 +271,12 @@ class Network:
             self.settle()
 
     def isolate(self, *nodes):
-        """Nothing passes between `nodes` and the others."""
+        """Partition `nodes` from the other nodes."""
         side = {node_id: node_id in nodes for node_id in self.voters}
         self.cut = {(a, b) for a in side for b in side if side[a] != side[b]}
 
     def join(self, leader, node_id):
-        """Node `node_id` is switched on, and `leader` takes it in as a learner."""
+        """Start `node_id`, and have `leader` add it as a learner."""
         self.voters.append(node_id)
         self._start_member(node_id, None)
         change(self[leader], node_id, 1, LEARNER, node_id)
@@ -279,14 +284,14 @@ class Network:
         assert self[node_id].configuration.contains(name(node_id))
 
     def change_role(self, leader, member, role):
-        """The leader is told to, and all hear of it."""
+        """Change the role of `member` at `leader`, and replicate the change."""
         index = change_role(self[leader], member, role)
         self.flush(leader)
         self.replicate(leader)
         return index
 
     def replicate(self, node_id):
-        """Let leader `node_id` send its news, hear of it, and send that the news is committed."""
+        """Let leader `node_id` send its new entries, collect acks, and announce the commit."""
         for _ in range(3):
             self[node_id].heartbeat_at_ms = self.now_ms
             self.tick(0, [node_id])
@@ -298,7 +303,7 @@ class Network:
 
 
 def with_leader(n=3, settings=None, in_turn=False):
-    """A Network whose node 1 leads."""
+    """Return a Network in which node 1 is the leader."""
     network = Network(n, settings, in_turn)
     network.elect(1)
     return network

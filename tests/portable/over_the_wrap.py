@@ -1,6 +1,6 @@
-"""Three cores on the clock of a node, over the moment at which its ticks begin again.
+"""Three Raft cores that run on a board's clock while its ticks wrap around.
 
-tests/test_official.py runs it on the chip's interpreter, and lets it begin shortly before that.
+tests/test_official.py runs this on the chip's interpreter, starting shortly before the wraparound.
 """
 
 import time
@@ -16,7 +16,7 @@ first = time.ticks_ms()
 network = Network()
 network.elect(1)
 clock = MonotonicClock()
-ahead_ms = network.now_ms  # of the clock: it took time to elect
+ahead_ms = network.now_ms  # the election advanced network time beyond the clock
 writes = 0
 while not LONG_MS < time.ticks_ms() < first:
     passed_ms = ahead_ms + clock.now_ms() - network.now_ms

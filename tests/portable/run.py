@@ -1,9 +1,9 @@
 """Run test modules of this folder on either interpreter: `run.py test_wire test_journal ...`.
 
-`run.py --begin MS test_election ...`: networks begin at so many milliseconds instead of 0.
+With `run.py --begin MS test_election ...`, each Network starts at MS milliseconds instead of 0.
 
-The unix port of MicroPython has neither pytest nor unittest. Prints a line a failure, then
-`N passed, M failed`; exits 1 if anything failed or nothing ran.
+The unix port of MicroPython has neither pytest nor unittest. This runner prints one line per
+failure, then `N passed, M failed`. It exits with 1 if a test failed or none ran.
 """
 
 import gc
@@ -24,7 +24,7 @@ for name in names:
     for test in sorted(dir(module)):
         if not test.startswith("test_"):
             continue
-        gc.collect()  # the heap of the one before is no matter of this one
+        gc.collect()  # the previous test's garbage must not affect this one
         try:
             getattr(module, test)()
             passed += 1

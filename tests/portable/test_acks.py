@@ -1,5 +1,4 @@
-"""Who acknowledges, and what others learn from it (docs/protocol.md, acks in turn, and
-overheard)."""
+"""Ack scheduling, overheard commit and retransmission (docs/protocol.md)."""
 
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.membership import MEMBERS_MAX, Configuration
@@ -23,11 +22,11 @@ ENTRY = (1, COMMAND, set_command(0, 7))
 
 
 def append(entries, prev_index=0, prev_term=0, term=1, **fields):
-    """What node 1 says as the leader of `term`."""
-    said = {"durable_index": 0, "ack_mask": 0, "seq": 1} | fields
-    said["count"] = said["seq"]
-    said |= {"prev_index": prev_index, "prev_term": prev_term, "entries": list(entries)}
-    return make_message(APPEND, 1, term, **said)
+    """Return an AppendEntries from node 1 as the leader of `term`."""
+    values = {"durable_index": 0, "ack_mask": 0, "seq": 1} | fields
+    values["count"] = values["seq"]
+    values |= {"prev_index": prev_index, "prev_term": prev_term, "entries": list(entries)}
+    return make_message(APPEND, 1, term, **values)
 
 
 def ack(src, index, term=1, flags=SUCCESS, dst=1, acked_seq=0):
@@ -35,20 +34,20 @@ def ack(src, index, term=1, flags=SUCCESS, dst=1, acked_seq=0):
 
 
 def follower(nodes=5, entries=1, durable_index=1, ack_mask=0):
-    """Node 5 of five, with at least one entry of leader 1, term 1, on its flash."""
+    """Return (network, node 5), which has persisted `entries` entries from leader 1 in term 1."""
     network = Network(nodes, in_turn=True)
-    hear(network, append([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask))
+    receive(network, append([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask))
     return network, network[5]
 
 
-def hear(network, message, node_id=5):
+def receive(network, message, node_id=5):
     network[node_id].step(message, network.now_ms)
     network.flush(node_id)
-    network.tick(0, [node_id])  # turns are counted from the write
+    network.tick(0, [node_id])  # ack slots are counted from the end of the write
 
 
 def sent(network, kind=ACK):
-    """The new frames of that kind since the last call, each once."""
+    """Return the distinct messages of type `kind` that were sent since the last call."""
     frames = []
     for _, _, frame in network.frames:
         if frame[1] == kind and frame not in frames:
@@ -62,7 +61,7 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
     members = raft.configuration.members
     for incarnation in range(2, 100):
         raft.configuration = Configuration(members).changed(2, incarnation, LEARNER, 2)
-        hear(
+        receive(
             network, make_message(ACK, 2, 1, incarnation=incarnation, dst=1, flags=SUCCESS, index=1)
         )
         assert (
@@ -71,42 +70,42 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
         )
 
 
-# What is committed.
+# Overheard commit.
 
 
-def test_a_majority_that_is_overheard_commits():
+def test_follower_commits_on_overheard_majority():
     network, raft = follower()
     assert raft.commit_index == 0, "leader and this node are two of five"
-    hear(network, ack(2, 1))
+    receive(network, ack(2, 1))
     assert raft.commit_index == raft.applied_index == 1
 
 
 def learner():
-    """The same node as a learner, which has heard nothing yet."""
+    """Return a network in which node 5 is a learner that has received nothing yet."""
     network = Network(5, in_turn=True)
     members = [(node_id, 1, VOTER if node_id < 5 else LEARNER, 0) for node_id in network.voters]
     network[5].configuration = Configuration(members)
     return network
 
 
-def test_a_learner_commits_so_too_and_never_counts():
+def test_learner_commits_on_overheard_acks_without_counting_itself():
     network = learner()
-    hear(network, append([ENTRY], durable_index=1))
-    hear(network, ack(2, 1))
+    receive(network, append([ENTRY], durable_index=1))
+    receive(network, ack(2, 1))
     assert network[5].commit_index == 0, "two of the four voters"
-    hear(network, ack(3, 1))
+    receive(network, ack(3, 1))
     assert network[5].commit_index == 1
 
 
-def test_the_leader_counts_as_far_as_it_says_that_its_flash_is():
+def test_leader_counts_only_up_to_its_reported_durable_index():
     network, raft = follower(durable_index=0)
-    hear(network, ack(2, 1))
+    receive(network, ack(2, 1))
     assert raft.commit_index == 0
-    hear(network, append([], 1, 1, durable_index=1, seq=2))
+    receive(network, append([], 1, 1, durable_index=1, seq=2))
     assert raft.commit_index == 1
 
 
-def test_the_own_entry_counts_when_it_is_written():
+def test_follower_counts_itself_only_once_entry_is_durable():
     network = Network(5, in_turn=True)
     raft = network[5]
     raft.step(append([ENTRY], durable_index=1), 0)
@@ -116,81 +115,81 @@ def test_the_own_entry_counts_when_it_is_written():
     assert raft.commit_index == 1
 
 
-def test_acks_of_another_term_say_nothing():
+def test_overheard_acks_of_another_term_are_ignored():
     network, raft = follower()
-    hear(network, ack(2, 1, term=0))
+    receive(network, ack(2, 1, term=0))
     assert raft.commit_index == 0
-    hear(network, ack(3, 1, term=2))
+    receive(network, ack(3, 1, term=2))
     assert raft.commit_index == 0 and raft.term == 1
-    hear(network, ack(2, 1))
+    receive(network, ack(2, 1))
     assert raft.commit_index == 1
 
 
-def test_what_was_overheard_ends_with_its_term():
+def test_overheard_acks_are_discarded_on_term_change():
     network = Network(5, in_turn=True)
     raft = network[5]
-    hear(network, append([ENTRY], durable_index=1))
+    receive(network, append([ENTRY], durable_index=1))
     for acker in (2, 3, 4):
-        raft.ack_state.acks[name(acker)] = 2  # of an entry that never came here
+        raft.ack_state.acks[name(acker)] = 2  # for an entry that this node never received
     raft.become_follower(2, NOBODY)
-    hear(network, append([(2, COMMAND, b"x")], 1, 1, term=2))
+    receive(network, append([(2, COMMAND, b"x")], 1, 1, term=2))
     assert raft.log.last_index == 2 and raft.commit_index == 0
 
 
-def test_a_gap_report_is_no_ack():
+def test_gap_report_does_not_count_as_ack():
     network, raft = follower()
-    hear(network, ack(2, 1, flags=0))
+    receive(network, ack(2, 1, flags=0))
     assert raft.commit_index == 0
 
 
 def test_an_entry_of_an_older_term_is_not_counted():
-    """Figure 8: even on a majority, it could still be replaced."""
+    """Figure 8: it could still be overwritten, even though a majority stores it."""
     network = Network(5, in_turn=True)
-    hear(network, append([ENTRY], durable_index=1))
+    receive(network, append([ENTRY], durable_index=1))
     raft = network[5]
     raft.become_follower(2, NOBODY)
-    hear(network, append([], 1, 1, 2, durable_index=1, seq=9))
+    receive(network, append([], 1, 1, 2, durable_index=1, seq=9))
     for acker in (2, 3, 4):
-        hear(network, ack(acker, 1, term=2))
+        receive(network, ack(acker, 1, term=2))
     assert raft.ack_state.matched_index == 1 and raft.commit_index == 0
-    hear(network, append([(2, COMMAND, set_command(0, 1))], 1, 1, 2, durable_index=2, seq=10))
-    hear(network, ack(2, 2, term=2))
+    receive(network, append([(2, COMMAND, set_command(0, 1))], 1, 1, 2, durable_index=2, seq=10))
+    receive(network, ack(2, 2, term=2))
     assert raft.commit_index == 2
 
 
-def test_not_beyond_what_this_leader_has_shown_to_be_equal():
-    """Its old entries at these indexes are others than those that are acknowledged there."""
+def test_overheard_commit_stops_at_matched_prefix():
+    """The follower's stale entries at these indexes differ from the acknowledged ones."""
     network = Network(5, in_turn=True)
     raft = network[5]
-    hear(network, append([ENTRY] * 3, durable_index=0))
+    receive(network, append([ENTRY] * 3, durable_index=0))
     raft.become_follower(2, NOBODY)
     raft.log._entries[2] = (2, COMMAND, b"of nobody")
-    hear(network, append([], 2, 1, 2, durable_index=3, seq=9))
+    receive(network, append([], 2, 1, 2, durable_index=3, seq=9))
     for acker in (2, 3, 4):
-        hear(network, ack(acker, 3, term=2))
+        receive(network, ack(acker, 3, term=2))
     assert raft.commit_index == 0
 
 
-def test_what_is_replaced_was_not_equal():
+def test_replacing_entries_lowers_matched_index():
     network, raft = follower(entries=3, durable_index=0)
     assert raft.ack_state.matched_index == 3
     raft.leader = NOBODY
     raft.leader_contact_ms = -LONG_MS
     raft.log._entries[1] = raft.log._entries[2] = (0, COMMAND, b"older")
     lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
-    hear(network, make_message(CATCH_UP, 2, 1, dst=5, **lent))
+    receive(network, make_message(CATCH_UP, 2, 1, dst=5, **lent))
     assert raft.log.last_index == 2 and raft.ack_state.matched_index == 1
 
 
-def test_by_the_configuration_in_the_equal_part_only():
+def test_overheard_commit_requires_configuration_within_matched_prefix():
     network, raft = follower()
     raft.configuration_index = 2
-    hear(network, ack(2, 1))
-    hear(network, ack(3, 1))
+    receive(network, ack(2, 1))
+    receive(network, ack(3, 1))
     assert raft.commit_index == 0
 
 
-# Who answers, and when.
+# Ack scheduling.
 
 SLOT_MS = Settings().slot_ms
 
@@ -199,11 +198,11 @@ def pass_ms(network, ms, node_id=5):
     network.tick(ms, [node_id])
 
 
-def test_who_is_asked_first_answers_at_once_and_the_next_a_slot_later():
+def test_requested_acks_are_sent_in_consecutive_slots():
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
         for node_id, turn in turns.items():
             network = Network(5, in_turn=True)
-            hear(network, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), node_id)
+            receive(network, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), node_id)
             for _ in range(turn):
                 assert sent(network) == []
                 pass_ms(network, SLOT_MS, node_id)
@@ -213,20 +212,20 @@ def test_who_is_asked_first_answers_at_once_and_the_next_a_slot_later():
 
 
 def test_voters_answer_before_learners():
-    """The commit waits for them."""
+    """The commit depends only on the voters' acks."""
     network = learner()
-    hear(network, append([ENTRY], durable_index=1, ack_mask=0b10110, seq=4))
+    receive(network, append([ENTRY], durable_index=1, ack_mask=0b10110, seq=4))
     pass_ms(network, SLOT_MS)
     assert sent(network) == []
     pass_ms(network, SLOT_MS)
     assert [answer.src for answer in sent(network)] == [5]
 
 
-def test_who_was_not_asked_speaks_when_too_few_are_heard():
+def test_unrequested_follower_acks_if_too_few_acks_are_overheard():
     network, raft = follower(ack_mask=0b00110)
-    hear(network, ack(2, 1))
+    receive(network, ack(2, 1))
     pass_ms(network, 5 * SLOT_MS)
-    assert sent(network) == [], "the others may speak still"
+    assert sent(network) == [], "the requested nodes may still ack"
     pass_ms(network, 15 * SLOT_MS)
     assert [answer.index for answer in sent(network)] == [1]
     pass_ms(network, 20 * SLOT_MS)
@@ -235,14 +234,14 @@ def test_who_was_not_asked_speaks_when_too_few_are_heard():
 
 def test_a_gap_report_is_always_sent():
     network = Network(5, in_turn=True)
-    hear(network, append([], 4, 1, durable_index=4, ack_mask=0b00110))
+    receive(network, append([], 4, 1, durable_index=4, ack_mask=0b00110))
     pass_ms(network, 10 * SLOT_MS)
     answer = sent(network)[0]
     assert not answer.flags & SUCCESS and answer.index == 0
 
 
 def with_leader(nodes=5):
-    """Node 1 leads; everything is committed on all nodes, and some time has passed."""
+    """Return an idle network in which node 1 leads and all entries are committed everywhere."""
     network = Network(nodes, in_turn=True)
     network.elect(1)
     for _ in range(10):
@@ -251,25 +250,25 @@ def with_leader(nodes=5):
 
 
 def beat(network):
-    """Let one heartbeat interval pass; returns its AppendEntries."""
-    said = []
+    """Run one heartbeat interval, and return the AppendEntries sent to node 2."""
+    appends = []
     for ms in [SLOT_MS] * 8 + [50 - 8 * SLOT_MS]:
         network.tick(ms)
-        said += sent_to(network, 2)
+        appends += sent_to(network, 2)
         network.settle()
-    return said
+    return appends
 
 
 def sent_to(network, node_id):
-    """The AppendEntries that are on their way to node `node_id`."""
-    said = []
+    """Return the AppendEntries in flight to `node_id`."""
+    appends = []
     for _, dst, frame in network.frames:
         if dst == node_id and frame[1] == APPEND:
-            said.append(network.read(frame))
-    return said
+            appends.append(network.read(frame))
+    return appends
 
 
-def test_entries_ask_as_many_as_make_a_majority_in_turn():
+def test_entries_request_acks_from_a_rotating_majority():
     network = with_leader()
     bits = []
     for value in range(4):
@@ -284,9 +283,8 @@ def test_entries_ask_as_many_as_make_a_majority_in_turn():
     assert bits[0] | bits[1] == 0b11110 and bits[1] | bits[2] == 0b11110
 
 
-def test_a_new_leader_s_first_entries_ask_all_and_do_not_wait():
-    """The old leader is dead, and may be among those that were asked. And clients have waited for
-    the election."""
+def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
+    """A minimal majority might include the dead leader, and clients have already waited."""
     network = Network(5, in_turn=True)
     network.win_election(2, 4, 5)
     asked = []
@@ -299,10 +297,10 @@ def test_a_new_leader_s_first_entries_ask_all_and_do_not_wait():
         network[2].propose(set_command(0, value))
     assert asked == [0b11101] * 8, "two frames, each to four nodes"
     network.tick(0, [2])
-    assert not network.frames, "what comes then waits for these, and goes out together"
+    assert not network.frames, "later entries wait for these, and are batched"
 
 
-def test_an_idle_heartbeat_asks_few_and_everybody_in_four():
+def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
     for nodes, most in ((5, 1), (9, 2)):
         network = with_leader(nodes)
         asked = []
@@ -316,7 +314,7 @@ def test_an_idle_heartbeat_asks_few_and_everybody_in_four():
         assert union == (1 << nodes) - 2
 
 
-def test_the_leader_counts_acks_that_others_pass_on():
+def test_leader_counts_piggybacked_acks():
     network = with_leader()
     network.cut = {(2, 1), (3, 1)}
     for value in range(4):
@@ -329,11 +327,13 @@ def test_the_leader_counts_acks_that_others_pass_on():
     assert follower.last_contact_ms > network.now_ms - 4 * 50
 
 
-def test_only_an_answer_to_the_same_frame_is_passed_on():
-    """The leader takes it for one that it has heard: as a sign of life, and for its lease. It reads
-    the bits by its own configuration."""
-    promise = {"index": 1, "flags": SUCCESS | LEASE_GRANTED, "acked_seq": 1}
-    for other, configuration_index, passed_on in (
+def test_only_acks_of_the_same_frame_are_piggybacked():
+    """The leader treats a piggybacked ack like a direct one: as contact, and as a lease grant.
+
+    It interprets the bitmask under its own configuration.
+    """
+    grant = {"index": 1, "flags": SUCCESS | LEASE_GRANTED, "acked_seq": 1}
+    for other, configuration_index, piggybacked in (
         ({}, 1, 0b00010),
         ({"acked_seq": 0}, 1, 0),
         ({"flags": SUCCESS}, 1, 0),
@@ -342,43 +342,44 @@ def test_only_an_answer_to_the_same_frame_is_passed_on():
     ):
         network, raft = follower(ack_mask=0b10010)
         raft.configuration_index = configuration_index
-        hear(network, ack(2, **(promise | other)))
+        receive(network, ack(2, **(grant | other)))
         pass_ms(network, SLOT_MS)
-        assert [answer.overheard for answer in sent(network)] == [passed_on]
+        assert [answer.overheard for answer in sent(network)] == [piggybacked]
 
 
-def test_who_has_answered_does_not_hold_what_comes_later():
-    """An older AppendEntries is late, and brings more than the newest one, a heartbeat, had shown:
-    node 2 has acknowledged only that."""
+def test_overheard_ack_is_not_piggybacked_for_a_higher_index():
+    """A delayed AppendEntries extends the log beyond the heartbeat that node 2 has acked."""
     network, raft = follower(ack_mask=0b10010)
     pass_ms(network, SLOT_MS)
-    hear(network, append([], 1, 1, seq=6, ack_mask=0b10010))
-    hear(network, ack(2, 1, flags=SUCCESS | LEASE_GRANTED, acked_seq=6))
-    hear(network, append([ENTRY], 1, 1, seq=5))
+    receive(network, append([], 1, 1, seq=6, ack_mask=0b10010))
+    receive(network, ack(2, 1, flags=SUCCESS | LEASE_GRANTED, acked_seq=6))
+    receive(network, append([ENTRY], 1, 1, seq=5))
     pass_ms(network, SLOT_MS)
     assert [(answer.index, answer.overheard) for answer in sent(network)][-1] == (2, 0)
 
 
-def test_a_leader_reads_no_bits_of_another_configuration():
+def test_leader_ignores_piggybacked_acks_of_another_configuration():
     network = with_leader()
     raft = network[1]
     raft.configuration_index = raft.log.last_index + 1
     before = raft.followers[name(2)].match_index
     raft.log.append((raft.term, COMMAND, set_command(0, 1)))
-    passed_on = make_message(ACK, 3, raft.term, flags=SUCCESS, index=before + 1, overheard=0b00010)
-    passed_on.dst_epoch = passed_on.acked_seq = 0
+    piggybacked = make_message(
+        ACK, 3, raft.term, flags=SUCCESS, index=before + 1, overheard=0b00010
+    )
+    piggybacked.dst_epoch = piggybacked.acked_seq = 0
     raft.configuration_index = before + 2
-    raft.step(passed_on, network.now_ms)
+    raft.step(piggybacked, network.now_ms)
     assert raft.followers[name(2)].match_index == before
     raft.configuration_index = before
-    raft.step(passed_on, network.now_ms)
+    raft.step(piggybacked, network.now_ms)
     assert raft.followers[name(2)].match_index == before + 1
 
 
 # Retransmission.
 
 
-def test_several_that_lack_the_same_get_it_with_one_frame():
+def test_one_retransmission_serves_all_followers_with_the_same_gap():
     network = with_leader()
     network.cut = {(1, 4), (1, 5)}
     network[1].propose(set_command(0, 1))
@@ -401,10 +402,10 @@ def test_several_that_lack_the_same_get_it_with_one_frame():
         )
 
 
-def test_nothing_new_while_a_majority_lacks_what_was_sent():
+def test_no_new_entries_are_broadcast_while_a_majority_lags():
     network = with_leader()
-    for who in (2, 3, 4):
-        network[1].followers[name(who)].catch_up_index = 99
+    for node_id in (2, 3, 4):
+        network[1].followers[name(node_id)].catch_up_index = 99
     sent_index = network[1].sent_index
     network[1].propose(set_command(0, 1))
     network.tick(50, [1])
@@ -415,11 +416,13 @@ def test_nothing_new_while_a_majority_lacks_what_was_sent():
     assert network[1].sent_index == sent_index + 1
 
 
-def lacks(network, who, index, acked_seq=None):
-    """Follower `who` tells leader 1 that it has only the entries up to `index`. Returns the frames
-    with entries that follow: (dst, first index, last index, whether it is to answer)."""
+def report_gap(network, node_id, index, acked_seq=None):
+    """Report to leader 1 that follower `node_id` has only the entries up to `index`.
+
+    Returns the resulting retransmissions as (dst, first index, last index, ack requested).
+    """
     leader = network[1]
-    gap = make_message(ACK, who, leader.term, flags=0, index=index, dst_epoch=1)
+    gap = make_message(ACK, node_id, leader.term, flags=0, index=index, dst_epoch=1)
     gap.entry_term = leader.log.term_at(index)
     gap.acked_seq = leader.append_seq if acked_seq is None else acked_seq
     network.cut = set()
@@ -436,32 +439,32 @@ def lacks(network, who, index, acked_seq=None):
 def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     """A read waits only for the highest index that was broadcast (read index rule)."""
     network = with_leader()
-    for who in (2, 3, 4):
-        network[1].followers[name(who)].catch_up_index = 99
+    for node_id in (2, 3, 4):
+        network[1].followers[name(node_id)].catch_up_index = 99
     network[1].propose(set_command(0, 1))
     network.tick(50, [1])
     assert network[1].sent_index == 1 < network[1].log.last_index
-    assert lacks(network, 4, 1) == []
+    assert report_gap(network, 4, 1) == []
     network[1].followers[name(4)].match_index = 0
-    assert [last for _, _, last, _ in lacks(network, 4, 0)] == [1]
+    assert [last for _, _, last, _ in report_gap(network, 4, 0)] == [1]
 
 
-def test_only_who_has_heard_something_newer_can_miss_a_retransmission():
-    """Also if its ack waits a long time at a busy leader."""
+def test_retransmission_is_repeated_only_for_a_newer_gap_report():
+    """This holds even if the old report was queued for a long time at a busy leader."""
     network = with_leader()
     network.cut = {(1, 4)}
     network[1].propose(set_command(0, 1))
     beat(network)
     acked_seq = network[1].append_seq
-    assert len(lacks(network, 4, 1)) == 1
+    assert len(report_gap(network, 4, 1)) == 1
     network.now_ms += 100
-    assert lacks(network, 4, 1, acked_seq) == []
+    assert report_gap(network, 4, 1, acked_seq) == []
     network.cut = {(1, 4)}
     beat(network)
-    assert len(lacks(network, 4, 1)) == 1
+    assert len(report_gap(network, 4, 1)) == 1
 
 
-def test_a_leader_that_is_deposed_does_not_say_that_it_has_written():
+def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
     """The next leader may replace the entries of this step before they are on flash."""
     for deposed in (False, True):
         network = with_leader()
@@ -479,5 +482,5 @@ def test_a_leader_that_is_deposed_does_not_say_that_it_has_written():
             beat_of_3.prev_index, beat_of_3.prev_term, beat_of_3.ack_mask = 1, 1, 0
             leader.step(beat_of_3, network.now_ms)
         network.flush(1)
-        said = [message.durable_index for message in sent(network, APPEND)]
-        assert (max(said) == 3) if not deposed else said == []
+        indexes = [message.durable_index for message in sent(network, APPEND)]
+        assert (max(indexes) == 3) if not deposed else indexes == []

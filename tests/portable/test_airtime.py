@@ -3,7 +3,7 @@
 from raftnow.firmware.radio.airtime import FAR, Airtime, airtime_us
 
 
-def test_after_a_burst_frames_keep_to_the_share():
+def test_frames_are_limited_to_the_airtime_share_after_a_burst():
     airtime = Airtime(30, FAR)
     assert airtime.wait_ms(5000) == 0
     used_us = 0

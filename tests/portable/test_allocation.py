@@ -1,6 +1,6 @@
-"""What a frame costs on the heap of a node: its seal (hashes, a cipher, views), and nothing else.
+"""Heap allocation per frame: only encryption and authentication may allocate.
 
-CPython does not count bytes: there, nothing is measured.
+CPython does not count allocated bytes, so nothing is measured there.
 """
 
 import gc
@@ -15,7 +15,7 @@ _KINDS = (APPEND, ACK, VOTE) if hasattr(gc, "mem_alloc") else ()
 
 
 def allocated(function, *arguments):
-    """Bytes that one call leaves behind, garbage or not."""
+    """Return the bytes that one call allocates, including garbage."""
     function(*arguments)
     gc.collect()
     gc.disable()
@@ -27,18 +27,18 @@ def allocated(function, *arguments):
     return (after - before) // _TIMES
 
 
-def test_a_frame_without_entries_costs_its_seal_only():
-    sender, hearer = codec(1), codec(2)
+def test_frame_without_entries_allocates_only_for_cryptography():
+    sender, receiver = codec(1), codec(2)
     buf = bytearray(FRAME_MAX)
-    message, heard = Message(), Message()
-    few = allocated(unpack_from, "6B", bytes(6)) if _KINDS else 0  # bytes: of a small tuple
+    message, decoded = Message(), Message()
+    few = allocated(unpack_from, "6B", bytes(6)) if _KINDS else 0  # size of a small tuple
     for kind in _KINDS:
         message.type = kind
         message.term = message.index = (1 << 30) - 1
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
-        to_open = allocated(hearer.secrets.open, buf, end, 0)
-        assert allocated(hearer.decode, buf, length, heard) == to_open, kind
+        to_open = allocated(receiver.secrets.open, buf, end, 0)
+        assert allocated(receiver.decode, buf, length, decoded) == to_open, kind
         to_seal = allocated(sender.secrets.seal, buf, end)
-        # A seal calculates with numbers whose size depends on what it encrypts.
+        # Sealing uses big integers whose size depends on the plaintext.
         assert abs(allocated(sender.encode, message, buf) - to_seal) <= few, kind

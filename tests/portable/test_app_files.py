@@ -17,8 +17,8 @@ _BLOCK = 4096
 _SIZE = 9_000
 
 
-class Elsewhere(TemporaryFolder):
-    """Files are in an empty folder: on MicroPython a littlefs, whose `disk` counts its erases."""
+class AppFolder(TemporaryFolder):
+    """An empty folder for app files. On MicroPython it is a littlefs whose `disk` counts erases."""
 
     def __enter__(self):
         self.disk = None
@@ -52,7 +52,7 @@ def number_of(bundle):
 
 
 def arrive(bundle, rng):
-    """All chunks arrive in random order, some of them twice. Returns the app's number."""
+    """Deliver all chunks in random order, with duplicates, and return the app's number."""
     number = number_of(bundle)
     download = app_files.Download(FILES, number, len(bundle))
     offsets = list(range(0, len(bundle), FREE_IN_APP_CHUNK))
@@ -72,10 +72,10 @@ def arrive(bundle, rng):
     return number
 
 
-def test_chunks_may_arrive_in_any_order_and_the_flash_hardly_wears():
+def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
     """At most the blocks of the app and four more are erased."""
     rng = Rng(1)
-    with Elsewhere("apps") as folder:
+    with AppFolder("apps") as folder:
         kept = []
         for letter in b"abcde":
             bundle = bundle_of(bytes([letter]))
@@ -99,7 +99,7 @@ def test_chunks_may_arrive_in_any_order_and_the_flash_hardly_wears():
 
 
 def test_the_modules_of_an_app_are_files_in_a_folder():
-    with Elsewhere("apps"):
+    with AppFolder("apps"):
         folder = app_files.AppFileSystem(
             app_files.load(FILES, arrive(bundle_of(b"a", 500), Rng(2)))
         )
@@ -115,7 +115,7 @@ def test_the_modules_of_an_app_are_files_in_a_folder():
 def test_an_incomplete_or_damaged_app_is_deleted():
     bundle = bundle_of(b"a", 500)
     number = number_of(bundle)
-    with Elsewhere("apps"):
+    with AppFolder("apps"):
         download = app_files.Download(FILES, number, len(bundle))
         download.take(0, bundle[:FREE_IN_APP_CHUNK])
         download.close()
@@ -125,7 +125,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
             file.seek(250)
             file.write(b"b")
         assert not app_files.is_intact(FILES, number) and os.listdir() == [], (
-            "the file would only take space"
+            "the damaged file must be deleted"
         )
         for size in (0, 1, 2, 5):
             with open("program.%d" % number, "wb") as file:
@@ -133,9 +133,9 @@ def test_an_incomplete_or_damaged_app_is_deleted():
             assert not app_files.is_intact(FILES, number)
 
 
-def test_a_wrong_chunk_is_ignored():
+def test_invalid_chunk_is_ignored():
     bundle = bundle_of(b"a", 2 * FREE_IN_APP_CHUNK)
-    with Elsewhere("apps"):
+    with AppFolder("apps"):
         download = app_files.Download(FILES, 1, len(bundle))
         whole = bytes(FREE_IN_APP_CHUNK)
         for offset, data in (
@@ -150,11 +150,11 @@ def test_a_wrong_chunk_is_ignored():
         raises(OSError, app_files.Download, FILES, 1, 0xFFFF)
 
 
-def test_an_app_that_does_not_fit_leaves_nothing():
-    """With more or less space on the flash, but never enough."""
+def test_app_that_does_not_fit_leaves_no_file():
+    """Try several amounts of free space, all too small."""
     bundle = bundle_of(b"a", 40 * FREE_IN_APP_CHUNK)
     for free in range(0, 4 * _BLOCK, _BLOCK):
-        with Elsewhere("apps") as folder:
+        with AppFolder("apps") as folder:
             if folder.disk:
                 fill(free)
             download = app_files.Download(FILES, number_of(bundle), len(bundle))
@@ -167,10 +167,10 @@ def test_an_app_that_does_not_fit_leaves_nothing():
             assert [name for name in os.listdir() if name.startswith("program.")] == []
 
 
-def test_an_app_can_arrive_while_another_one_fills_the_flash():
-    """It uses the reserve. An app that never becomes complete gives the reserve back."""
+def test_download_succeeds_while_the_running_app_fills_the_flash():
+    """The download uses the reserve. An aborted download releases it."""
     bundle = bundle_of(b"a", 50 * FREE_IN_APP_CHUNK)
-    with Elsewhere("apps") as folder:
+    with AppFolder("apps") as folder:
         for _ in FILES.keep_reserve():
             pass
         kept_kb = FILES.reserve_kb()
@@ -193,7 +193,7 @@ def test_an_app_can_arrive_while_another_one_fills_the_flash():
 
 
 def test_an_empty_block_of_the_reserve_is_filled_again():
-    with Elsewhere("apps"):
+    with AppFolder("apps"):
         assert len(list(FILES.keep_reserve())) == FILES.reserve_kb() // 4
         open("reserve.3", "wb").close()
         assert len(list(FILES.keep_reserve())) == 1 and not list(FILES.keep_reserve())
@@ -210,7 +210,7 @@ def use_all_space(folder):
 
 
 def fill(free):
-    """Fill the flash up to `free` bytes."""
+    """Fill the flash until only `free` bytes remain."""
     block, _, _, blocks = os.statvfs("/flash")[:4]
     with open("other", "wb") as file:
         try:

@@ -1,5 +1,4 @@
-"""Entries for a candidate (docs/protocol.md): a node that rejects a short log sends what it
-lacks."""
+"""Candidate catch-up (docs/protocol.md): a voter sends a lagging candidate its missing entries."""
 
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
@@ -7,18 +6,18 @@ from tests.portable.network import LONG_MS, make_message, raises, voters_of, wit
 
 
 def constrained():
-    """Node 3 lacks what 1 and 2 have committed; nobody has heard a leader for a long time."""
+    """Return a long-leaderless network in which node 3 lacks an entry that 1 and 2 committed."""
     network = with_leader()
     network.write(1, set_command(0, 1))
     network.cut = {(1, 3), (2, 3)}
     network.write(1, set_command(0, 2))
     network.cut = set()
-    alone(network)
+    make_leaderless(network)
     return network
 
 
-def alone(network):
-    """There was no leader for longer than ordinary elections take."""
+def make_leaderless(network):
+    """Put all nodes in the state of having had no leader for longer than elections take."""
     network.frames[:] = []
     network.wait(3 * LONG_MS)
     for node_id in network.voters:
@@ -26,9 +25,8 @@ def alone(network):
         network[node_id].leader_contact_ms = network.now_ms - 3 * LONG_MS
 
 
-def stands(network, node_id, *at):
-    """Node `node_id` asks for pre-votes, which `at` hear; returns the CATCH_UP frames they
-    answer."""
+def request_pre_votes(network, node_id, *at):
+    """Send a pre-vote request from `node_id` to the nodes `at`; return their CatchUp frames."""
     network[node_id].election_at_ms = network.now_ms
     network.tick(0, [node_id])
     asked, network.frames[:] = list(network.frames), []
@@ -40,23 +38,23 @@ def stands(network, node_id, *at):
     return sent
 
 
-def test_who_rejects_a_short_log_sends_what_it_lacks():
-    """What was sent is durable, and not committed; the helper keeps its vote and its role."""
+def test_voter_sends_missing_entries_to_lagging_candidate():
+    """The entries become durable but not committed; the sender keeps its vote and its role."""
     network = constrained()
     helper, raft = network[2], network[3]
     before, committed = (helper.vote, helper.term, helper.role), raft.commit_index
-    (sent,) = stands(network, 3, 2)
+    (sent,) = request_pre_votes(network, 3, 2)
     network.deliver(3, sent)
     assert (helper.vote, helper.term, helper.role) == before
     assert network.entries(3) == network.entries(2) and raft.commit_index == committed
     assert network.members[3].durable["entries"][-1] == network.entries(2)[-1]
 
 
-def test_only_a_log_that_is_more_up_to_date_is_taken_over():
+def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     """§5.4.1: a log with an older last term may lack committed entries, even if it is longer."""
     network = with_leader()
     network.write(1, set_command(0, 1))
-    # An entry of node 2's term 2 that nobody else has; then the others commit in term 3.
+    # Only node 2 has its entries of term 2; then the others commit in term 3.
     network.cut = {(1, 2), (3, 2), (2, 1), (2, 3)}
     network[2].become_candidate()
     network[2].become_leader()
@@ -67,8 +65,8 @@ def test_only_a_log_that_is_more_up_to_date_is_taken_over():
     network.elect(1)
     network.write(1, set_command(0, 2))
     network.cut = set()
-    network.crash(3)  # it has forgotten what of its log is committed
-    alone(network)
+    network.crash(3)  # resets its commit index
+    make_leaderless(network)
     network[2].become_follower(3, NOBODY)
     held = network.entries(3)
     offer = make_message(CATCH_UP, 2, network[3].term, dst=3, prev_index=2, prev_term=1)
@@ -81,30 +79,29 @@ def test_only_a_log_that_is_more_up_to_date_is_taken_over():
     assert network.entries(3) == held
 
 
-def test_nothing_is_sent_while_a_leader_is_heard_or_was_recently():
+def test_no_catch_up_is_sent_during_or_soon_after_leader_contact():
     network = constrained()
     network[2].leader_contact_ms = network.now_ms - 2 * network[2].settings.election_max_ms + 1
-    assert stands(network, 3, 2) == []
+    assert request_pre_votes(network, 3, 2) == []
     network = constrained()
     network[2].leader = 1
-    assert stands(network, 3, 2) == []
+    assert request_pre_votes(network, 3, 2) == []
 
 
-def test_nothing_is_taken_over_under_a_leader_or_in_a_later_term():
+def test_catch_up_is_ignored_with_a_leader_or_in_a_later_term():
     for terms, leader in ((0, 1), (1, NOBODY)):
         network = constrained()
-        (sent,) = stands(network, 3, 2)
+        (sent,) = request_pre_votes(network, 3, 2)
         network[3].become_follower(network[3].term + terms, leader)
         before = network.entries(3)
         network.deliver(3, sent)
         assert network.entries(3) == before
 
 
-def test_who_sends_is_asked_again_where_the_logs_part_earlier():
-    """The logs differ earlier than the helper believed: the candidate says where they may be
-    equal."""
+def test_candidate_backtracks_if_logs_diverge_before_the_catch_up():
+    """The candidate replies with an earlier index at which the logs may match."""
     network = constrained()
-    (sent,) = stands(network, 3, 2)
+    (sent,) = request_pre_votes(network, 3, 2)
     message = network.read(sent)
     message.prev_index += 1
     network[3].step(message, network.now_ms)
@@ -114,10 +111,13 @@ def test_who_sends_is_asked_again_where_the_logs_part_earlier():
     assert answers[0].index < message.prev_index
 
 
-def test_what_is_sent_replaces_nothing_that_is_committed():
-    """Entry 3 of term 1 was committed by a leader of term 3, which node 3 heard of before that
-    leader's own entry came. Node 2 has another entry 3, of a leader of term 2, and knows nothing
-    of it: with its last term it is more up to date than node 3."""
+def test_catch_up_never_replaces_committed_entries():
+    """A more up-to-date log can still conflict with a committed entry.
+
+    A leader of term 3 committed entry 3 of term 1. Node 3 learned of that commit before it received
+    the leader's own entry. Node 2 has a different entry 3, from term 2, so its log is more up to
+    date than that of node 3.
+    """
     network = constrained()
     network.settle()
     helper, raft = network[2], network[3]
@@ -130,18 +130,18 @@ def test_what_is_sent_replaces_nothing_that_is_committed():
         member.become_follower(3, NOBODY)
         member.saved()
     before = network.entries(3)
-    (sent,) = stands(network, 3, 2)
+    (sent,) = request_pre_votes(network, 3, 2)
     message = network.read(sent)
     assert message.prev_index == 2 and [entry[0] for entry in message.entries] == [2]
     assert raft.step(message, network.now_ms) is True
     assert network.entries(3) == before
 
 
-def test_a_candidate_takes_entries_only_after_its_election_has_ended():
-    """It counts votes against the configuration with which it asked for them."""
+def test_candidate_accepts_entries_only_after_its_election_has_ended():
+    """It must count votes under the configuration with which it requested them."""
     network = constrained()
     raft = network[3]
-    (sent,) = stands(network, 3, 2)
+    (sent,) = request_pre_votes(network, 3, 2)
     before = network.entries(3)
     raft.become_candidate()
     message = network.read(sent)
@@ -153,7 +153,7 @@ def test_a_candidate_takes_entries_only_after_its_election_has_ended():
     assert network.entries(3) == network.entries(2)
 
 
-def test_a_candidate_stops_rather_than_change_its_configuration():
+def test_configuration_change_at_a_candidate_fails_an_assertion():
     raft = constrained()[3]
     raft.become_candidate()
     raises(AssertionError, raft.append, (1, CONFIGURATION, voters_of([1, 3]).encode()))

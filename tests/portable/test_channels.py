@@ -1,4 +1,4 @@
-"""When a node visits other channels, and which answers make it stay there."""
+"""Channel scanning: when a node visits other channels, and which answers make it switch."""
 
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.channels import Channels
@@ -13,14 +13,14 @@ from tests.portable.network import make_message
 
 
 class ChannelNode:
-    """The radio for a Channels: on channel 1, with a core that hears nobody."""
+    """A fake radio for `Channels`, tuned to channel 1, with a Raft core that receives nothing."""
 
     def __init__(self):
         self.now = 0
         self.channel = 1
-        self.router = None  # the channel of the router whose network the app has joined
+        self.router = None  # channel of the router that the app is connected to
         self.kept = []
-        self.said = 0
+        self.seq = 0
         first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])
         self.raft = Raft(1, 1, first, KeyValueStore(), Settings(), lambda n: 0)
         self.proposals = Proposals(self.raft)
@@ -32,17 +32,17 @@ class ChannelNode:
         return self.channel == channel
 
     def run(self, ms):
-        """Let time pass; returns what was sent: (type, data, member)."""
-        said = []
+        """Advance time by `ms`, and return the sent messages as (type, data, argument)."""
+        sent = []
         for _ in range(ms):
             self.now += 1
             self.raft.now_ms = self.now
             self.channels.tick(self.now)
-            self.raft.outbox.drain(lambda m: said.append((m.type, m.data, m.argument)), True)
-        return said
+            self.raft.outbox.drain(lambda m: sent.append((m.type, m.data, m.argument)), True)
+        return sent
 
     def visit(self):
-        """Wait for the next visit; returns the data of an answer to it."""
+        """Run until the next Discover, and return the echo that a valid answer carries."""
         while True:
             for kind, *_ in self.run(1):
                 if kind == DISCOVER:
@@ -50,16 +50,16 @@ class ChannelNode:
                     return echo(make_message(kind, 1, epoch=codec.epoch, seq=codec.clock(self.now)))
 
     def requested_channels(self):
-        """The channels that the leader hears of."""
+        """Return the channels that the node asks the leader to switch to."""
         return {member for kind, _, member in self.run(500) if kind == ADMIN_REQUEST}
 
     def announce(self, channel, data, index=0, src=2):
-        self.said += 1
-        said = {"channel": channel, "index": index, "data": data, "seq": self.said}
-        self.channels.on_frame(make_message(ANNOUNCE, src, **said), self.now)
+        self.seq += 1
+        fields = {"channel": channel, "index": index, "data": data, "seq": self.seq}
+        self.channels.on_frame(make_message(ANNOUNCE, src, **fields), self.now)
 
 
-def test_a_node_without_a_leader_visits_all_channels_and_returns_home_between():
+def test_leaderless_node_scans_all_channels_and_returns_home_in_between():
     node = ChannelNode()
     assert node.run(1990) == [] and node.channel == 1
     seen = {}
@@ -67,23 +67,25 @@ def test_a_node_without_a_leader_visits_all_channels_and_returns_home_between():
         node.run(1)
         seen[node.channel] = seen.get(node.channel, 0) + 1
     assert sorted(seen) == list(range(1, 14)), seen
-    assert seen[1] > 4000, "most of the time at home, where there may be an election"
+    assert seen[1] > 4000, "mostly on the home channel, where there may be an election"
 
 
 def test_a_node_that_gets_answers_stays_on_its_channel():
-    """A node without an identity has no leader, but others answer its HELLO. It would miss that on
-    another channel (fuzz 740)."""
+    """A node without an identity has no leader, but others answer its Hello.
+
+    It would miss those answers on another channel (fuzz seed 740).
+    """
     node = ChannelNode()
     for _ in range(6):
-        said = node.run(1500)
-        assert said == [] and node.channel == 1
+        sent = node.run(1500)
+        assert sent == [] and node.channel == 1
         node.channels.answered(node.now)
     node.visit()
     node.channels.answered(node.now)  # on another channel, an answer does not count
     assert DISCOVER in [kind for kind, _, _ in node.run(100)]
 
 
-def test_only_an_answer_to_the_last_question_moves_a_node():
+def test_only_an_answer_to_the_latest_discover_switches_the_channel():
     node = ChannelNode()
     old = node.visit()
     node.run(400)
@@ -97,7 +99,7 @@ def test_only_an_answer_to_the_last_question_moves_a_node():
     assert node.channels.home == node.channel == 6 and node.kept == [6]
 
 
-def test_the_answer_with_the_later_commit_index_counts():
+def test_announcement_with_higher_commit_index_wins():
     node = ChannelNode()
     node.announce(6, node.visit(), 9)
     node.announce(4, node.visit(), 8)
@@ -106,10 +108,10 @@ def test_the_answer_with_the_later_commit_index_counts():
     assert node.channels.home == 4
 
 
-def test_a_node_tells_the_leader_where_a_collector_is():
+def test_node_reports_the_collector_channel_to_the_leader():
     node = ChannelNode()
     node.announce(6, node.visit(), src=NOBODY)
-    assert node.channels.home == 1, "a collector alone moves no node"
+    assert node.channels.home == 1, "a collector alone cannot switch a node's channel"
     node.run(2)
     assert node.channel == 1
     node.raft.leader = 2
@@ -127,7 +129,7 @@ def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
         node.codec.begin_epoch(node.now)
 
 
-def test_a_node_that_waits_for_the_leader_visits_no_channel():
+def test_node_with_a_pending_proposal_does_not_scan():
     node = ChannelNode()
     node.raft.leader = 2
     node.raft.election_at_ms = 1_000_000
@@ -137,7 +139,7 @@ def test_a_node_that_waits_for_the_leader_visits_no_channel():
     assert DISCOVER in [kind for kind, _, _ in node.run(15_000)]
 
 
-def test_a_node_in_a_routers_network_visits_no_other_channel():
+def test_node_connected_to_a_router_does_not_scan():
     node = ChannelNode()
     node.router = 1
     assert node.run(10_000) == [] and not node.channels.is_held
@@ -154,8 +156,8 @@ def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
     assert node.channel == 1 and not node.channels.is_held
 
 
-def test_recorded_frames_of_a_collector_do_not_end_the_search_for_it():
-    """Somebody plays back every 2.5 s what the collector sent before its router moved."""
+def test_replayed_collector_frames_do_not_stop_the_scan():
+    """Every 2.5 s, an attacker replays a frame from before the collector changed its channel."""
     node = ChannelNode()
     node.raft.leader = 2
     calls = []

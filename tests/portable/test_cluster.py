@@ -1,4 +1,4 @@
-"""The `cluster` that apps get: changes, reads, callbacks, and errors that do no harm."""
+"""The `cluster` object of apps: writes, reads, callbacks and error isolation."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from raftnow.raft.proposals import CAPACITY
 from tests.portable.network import holding, raises
 from tests.portable.testbed import running
 
-CALL_MS = 5  # between two calls of the callbacks
+CALL_MS = 5  # interval at which callbacks are dispatched
 
 
 class Nodes:
@@ -34,7 +34,7 @@ class Nodes:
                     cluster.call_back()
 
     def isolate(self, *alone):
-        """Cut the connections of these nodes."""
+        """Cut all links of these nodes, and restore the others."""
         self.testbed.cut = {
             (a, b) for a in self.seen for b in self.seen if a in alone or b in alone
         }
@@ -46,8 +46,10 @@ class Nodes:
         return [node_id for node_id in self.seen if not self[node_id].is_leader][0]
 
     def do(self, coroutine, ms=400, until_done=False):
-        """The result of `coroutine`, which must end within `ms`. The nodes run for all of that
-        time, unless `until_done` is set."""
+        """Return the result of `coroutine`, which must finish within `ms`.
+
+        The nodes run for all of that time, unless `until_done` is set.
+        """
 
         async def caught():
             try:
@@ -72,7 +74,7 @@ class Nodes:
         return result
 
 
-def test_changes_from_any_node_and_their_results():
+def test_writes_from_any_node_return_their_results():
     nodes = Nodes()
     for node_id, number in ((nodes.leader(), 1), (nodes.follower(), 2)):
         result = nodes.do(nodes[node_id].set(number, 30 + number))
@@ -100,7 +102,7 @@ def test_reads_at_each_level():
         )
 
 
-def test_an_impossible_key_or_value_is_explained():
+def test_invalid_key_or_value_raises_a_descriptive_error():
     nodes = Nodes()
     for coroutine, text in (
         (nodes[1].set(2, 1 << 31), "32 bits"),
@@ -125,14 +127,14 @@ def test_without_a_majority_the_result_is_indeterminate():
 
 def test_callbacks_get_changes_and_new_leaders():
     nodes = Nodes()
-    told = []
+    changes = []
     for node_id in (1, 2, 3):
         nodes[node_id].on_change(
-            lambda key, value, node_id=node_id: told.append((node_id, key, value))
+            lambda key, value, node_id=node_id: changes.append((node_id, key, value))
         )
     nodes.do(nodes[2].set(3, 7))
     nodes.do(nodes[2].set(3, 7))
-    assert sorted(told) == [(1, 3, 7), (2, 3, 7), (3, 3, 7)]
+    assert sorted(changes) == [(1, 3, 7), (2, 3, 7), (3, 3, 7)]
     leaders = []
     watcher = nodes.follower()
     nodes[watcher].on_leader(leaders.append)
@@ -161,13 +163,13 @@ def check_quorum_lost_and_back(with_leader):
     assert [name for name, _ in events] == ["lost", "back"]
 
 
-def test_callbacks_learn_in_time_that_the_quorum_is_lost_or_back():
+def test_quorum_callbacks_fire_within_the_bound():
     check_quorum_lost_and_back(True)
     check_quorum_lost_and_back(False)
 
 
-def test_a_node_that_hears_only_a_lonely_leader_learns_it_in_time():
-    """The leader must notice first that it is alone, and then the node that the leader is gone."""
+def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound():
+    """Two timeouts add up: the leader's CheckQuorum, then the follower's leader timeout."""
     nodes = Nodes()
     leader, gone = nodes.leader(), nodes.follower()
     other = [node_id for node_id in (1, 2, 3) if node_id not in (leader, gone)][0]
@@ -186,18 +188,18 @@ def test_a_node_that_hears_only_a_lonely_leader_learns_it_in_time():
 
 def test_if_a_callback_raises_it_is_reported_and_the_others_are_called():
     nodes = Nodes()
-    told = []
+    changes = []
 
     def fails(key, value):
         raise RuntimeError("of the app")
 
     nodes[1].on_change(fails)
-    nodes[1].on_change(lambda key, value: told.append(value))
+    nodes[1].on_change(lambda key, value: changes.append(value))
     nodes.do(nodes[1].set(0, 5))
-    assert told == [5] and [str(error) for error in nodes.errors] == ["of the app"]
+    assert changes == [5] and [str(error) for error in nodes.errors] == ["of the app"]
     nodes[1].forget_callbacks()
     nodes.do(nodes[1].set(0, 6))
-    assert told == [5]
+    assert changes == [5]
 
 
 def test_too_many_proposals_at_once_are_rejected_as_busy():
@@ -219,8 +221,8 @@ def test_after_a_snapshot_only_changed_keys_are_reported():
     nodes = Nodes()
     state_machine = nodes.testbed[1].driver.state_machine
     holding([1, 2, 3], state_machine)
-    told = []
-    nodes[1].on_change(lambda key, value: told.append((key, value)))
+    changes = []
+    nodes[1].on_change(lambda key, value: changes.append((key, value)))
     state_machine.restore(holding([1, 9, 3, 4]).snapshot())
     nodes[1].call_back()
-    assert sorted(told) == [(1, 9), (3, 4)]
+    assert sorted(changes) == [(1, 9), (3, 4)]

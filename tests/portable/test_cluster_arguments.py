@@ -1,7 +1,8 @@
-"""Whatever an app passes to the `cluster` object, the app gets the exception, not the node.
+"""Invalid arguments to the `cluster` object raise in the app, never in the node's loop.
 
 These fixed values also run on MicroPython, where bool is not an int and `struct` truncates
-silently. tests/test_cluster_arguments.py draws random ones on CPython."""
+silently. tests/test_cluster_arguments.py draws random ones on CPython.
+"""
 
 from raftnow.firmware.cluster import Cluster
 from raftnow.raft.kvstore import set_command
@@ -42,21 +43,21 @@ async def use(cluster, name, arguments):
 
 
 def finish(nodes, coroutine):
-    """Run the nodes until `coroutine` has ended. An exception in a node's loop passes through."""
+    """Run the nodes until `coroutine` finishes. An exception in a node's loop propagates."""
     result = nodes.do(coroutine, 4000, until_done=True)
     nodes.run(CALL_MS)
     return result
 
 
 def rejection(nodes, node_id, name, *arguments):
-    """The exception that the app on node `node_id` gets from this call."""
+    """Return the exception that this call raises in the app on `node_id`."""
     error = finish(nodes, use(nodes[node_id], name, arguments))
     assert isinstance(error, Exception), (name, arguments)
     return error
 
 
 def check_still_commits(nodes):
-    """Every node still reads and writes, and none has sent a frame that the others drop."""
+    """Assert that every node still reads and writes, and that no frame was dropped as invalid."""
     for node_id in nodes.seen:
         nodes[node_id].forget_callbacks()
         value = finish(nodes, nodes[node_id].add("alive", 1)).value

@@ -1,4 +1,4 @@
-"""The cluster's clock follows the leader's, although frames arrive late and crystals drift."""
+"""The cluster clock tracks the leader's clock despite frame delays and crystal drift."""
 
 from raftnow.firmware.cluster_clock import LATE_MS, ClusterClock, difference
 
@@ -7,8 +7,10 @@ _WRAP_MS = 1 << 30
 
 
 def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
-    """A node hears a heartbeat after each of `delays` (ms). Returns its ClusterClock and the error
-    (ms) after each heartbeat."""
+    """Feed a ClusterClock one heartbeat per item of `delays` (ms).
+
+    Returns the clock, and its error (ms) after each heartbeat.
+    """
     clock = clock or ClusterClock()
     errors = []
     for beat, delay in enumerate(delays):
@@ -18,7 +20,7 @@ def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
     return clock, errors
 
 
-def test_the_least_delayed_heartbeat_counts():
+def test_least_delayed_heartbeat_sets_the_clock():
     _, errors = follow([9, 30, 2, 80, 7, 3, 1, 15, 22, 40, 3])
     assert errors[0] == -9 and errors[2:6] == [-2] * 4
     assert all(-4 <= error <= 0 for error in errors[2:])
@@ -30,7 +32,7 @@ def test_a_clock_that_drifts_is_corrected():
         assert all(-6 <= error <= 0 for error in errors), (min(errors), max(errors))
 
 
-def test_it_starts_again_at_2_to_the_30():
+def test_clock_wraps_around_at_2_to_the_30():
     _, errors = follow([0] * 40, leader_ms=_WRAP_MS - 1000)
     assert set(errors) == {0}
     assert difference(5, _WRAP_MS - 5) == 10 and difference(_WRAP_MS - 5, 5) == -10
@@ -42,7 +44,7 @@ def test_a_leader_with_a_very_different_time_is_followed_at_once():
     assert errors == [-4]
 
 
-def test_the_error_grows_while_no_leader_is_heard():
+def test_error_bound_grows_without_leader_contact():
     assert ClusterClock().error_ms(5, 2) is None
     clock, _ = follow([1] * 5, begin=0)
     assert clock.error_ms(4 * _BEAT_MS + 1, 2) == LATE_MS + 1

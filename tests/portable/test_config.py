@@ -1,4 +1,4 @@
-"""A wrong config is rejected, and the error names the setting."""
+"""An invalid config is rejected, and the error names the setting."""
 
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.raft.message import VOTER
@@ -85,7 +85,7 @@ def test_an_error_names_the_missing_setting():
         assert name in str(raises(ConfigError, Config, values))
 
 
-def test_a_node_that_joins_has_no_first_configuration():
+def test_joining_node_has_no_initial_configuration():
     assert Config(changed(voters=[])).initial_configuration.members == ()
 
 

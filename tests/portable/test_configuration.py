@@ -1,4 +1,4 @@
-"""What a configuration says, and what is none (docs/protocol.md, membership)."""
+"""Encoding and validation of membership configurations."""
 
 from struct import pack
 
@@ -20,7 +20,7 @@ from raftnow.raft.wire import FREE_IN_APPEND
 from tests.portable.network import make_message, raises, with_leader
 
 
-def test_a_configuration_is_what_was_encoded():
+def test_configuration_round_trips():
     members = [(3, 2, REMOVED, 0), (1, 1, VOTER, 77), (223, 65535, LEARNER, COUNTER_LIMIT - 1)]
     configuration = Configuration(members)
     again = decode(configuration.encode())
@@ -36,8 +36,8 @@ def test_a_majority_is_more_than_half_of_the_voters():
         assert Configuration(members).majority == majority
 
 
-def test_what_is_no_configuration_is_rejected():
-    """Each malformed form, and the offset where it is wrong."""
+def test_malformed_configuration_is_rejected():
+    """Covers truncation, each invalid field, and duplicate or unsorted ids."""
 
     def member(node_id=2, role=VOTER, incarnation=1, chip=0):
         return pack("<BBHI", node_id, role, incarnation, chip)
@@ -50,7 +50,7 @@ def test_what_is_no_configuration_is_rejected():
     for data in bad:
         raises(ValueError, decode, data)
         assert not membership.is_configuration(data), data
-    for after in (member(2), member(1)):  # twice, descending
+    for after in (member(2), member(1)):  # duplicate id, descending ids
         assert "member 2" in str(raises(ValueError, decode, member(2) + after))
     assert membership.is_configuration(member(FIRST_CLIENT_ID - 1))
 
@@ -67,12 +67,12 @@ def test_a_frame_with_a_malformed_configuration_is_dropped():
 
 
 def test_a_removed_id_keeps_its_incarnation():
-    """Node identity rule: the highest ever used of each id, also of those that are no members."""
+    """Node identity rule: the highest incarnation of each id is kept, also for former members."""
     first = Configuration([(1, 1, VOTER, 11), (2, 4, VOTER, 22)])
     after = first.changed(2, 4, REMOVED, 22)
     assert after.find(2) == (4, REMOVED, 22) and not after.contains(identity(2, 4))
     assert after.find(9) == (0, REMOVED, 0), "never any"
-    assert first.find(2) == (4, VOTER, 22), "a configuration does not change"
+    assert first.find(2) == (4, VOTER, 22), "a configuration is immutable"
 
 
 def test_more_ids_than_fit_into_one_frame_are_rejected():
@@ -88,4 +88,4 @@ def test_more_ids_than_fit_into_one_frame_are_rejected():
     network.run_heartbeats(1)
     assert len(raft.configuration.members) == MEMBERS_MAX
     assert "at most" in str(raises(ValueError, change, raft, 99, 1, LEARNER, 0))
-    change(raft, MEMBERS_MAX, 2, LEARNER, 0)  # an id that was used already is none more
+    change(raft, MEMBERS_MAX, 2, LEARNER, 0)  # reusing an id needs no new slot

@@ -1,4 +1,4 @@
-"""A node counts its crashes in a row, and its crash log stays small."""
+"""A node counts consecutive crashes, and its crash log stays small."""
 
 import os
 
@@ -16,7 +16,7 @@ def read(path=LOG):
 
 
 def boot(numbers, cause):
-    """Start a node; returns (the crash that it could not log, True if it stays at the prompt)."""
+    """Boot a node, and return (the crash that it could not log, whether it stays at the REPL)."""
     node = Crashes(numbers)
     crash = node.count_unlogged(cause)
     stops = node.limit_reached()
@@ -37,7 +37,7 @@ def test_several_crashes_in_a_row_stop_the_node_only_once():
     assert Crashes(numbers).starts() == CRASHES_MAX + 1
 
 
-def test_a_node_that_runs_well_forgets_earlier_crashes():
+def test_healthy_run_resets_the_crash_count():
     numbers = MemoryNumbers()
     for _ in range(3 * CRASHES_MAX):
         boot(numbers, POWER_ON)
@@ -46,7 +46,7 @@ def test_a_node_that_runs_well_forgets_earlier_crashes():
         Crashes(numbers).forget()
 
 
-def test_power_cuts_and_restarts_by_a_person_are_not_crashes():
+def test_power_cuts_and_manual_restarts_are_not_crashes():
     numbers = MemoryNumbers()
     for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
         assert boot(numbers, cause) == (None, False)
@@ -63,7 +63,7 @@ def test_a_crash_that_the_firmware_could_not_log_is_counted():
     crash, stops = boot(numbers, RESET)
     assert "panicked" in crash and not stops
     assert boot(numbers, WATCHDOG)[1]
-    assert boot(numbers, WATCHDOG) == (None, False), "it was at the prompt"
+    assert boot(numbers, WATCHDOG) == (None, False), "it was at the REPL"
 
 
 def test_if_nvs_is_full_nothing_is_counted():
@@ -76,7 +76,7 @@ def test_if_nvs_is_full_nothing_is_counted():
 
 
 def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
-    """An app can fill NVS and then crash the node. Only a start without it ends that loop."""
+    """An app can fill NVS and then crash the node. Only booting without the app ends that loop."""
     for is_full in (False, True):
         for cause in (POWER_ON, SOFT, RESET, WATCHDOG):
             numbers = MemoryNumbers()
@@ -103,7 +103,7 @@ def test_the_log_keeps_the_last_entries_and_stays_small():
             assert "entry %d\n" % n in together
 
 
-def test_a_long_entry_is_cut():
+def test_long_entry_is_truncated():
     def tell(stream):
         for _ in range(1000):
             assert stream.write(b"deep recursion") == 14

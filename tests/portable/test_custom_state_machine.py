@@ -1,4 +1,4 @@
-"""The state machine of examples/lampplan.py keeps to the rules of docs/inside.md."""
+"""The state machine of examples/lampplan.py meets the contract in docs/inside.md."""
 
 from examples.lampplan import FORGET, TIMES_MAX, LampPlan, set_command
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL
@@ -13,7 +13,7 @@ def lit(*plan):
     return state_machine
 
 
-def test_a_cluster_agrees_on_it():
+def test_cluster_replicates_the_custom_state_machine():
     network = Network(3)
     for node_id in network.voters:
         network[node_id].state_machine = network[node_id].sessions.state_machine = LampPlan()
@@ -25,7 +25,7 @@ def test_a_cluster_agrees_on_it():
         assert network[node_id].state_machine.digest() == network[1].state_machine.digest()
 
 
-def test_plan_and_forget():
+def test_commands_set_and_remove_plan_entries():
     state_machine = lit((420, 80), (420, 60))
     assert state_machine.plan == {420: 60} and state_machine.get(420) == 60
     assert state_machine.apply(set_command(420, FORGET)) == COMMITTED
@@ -33,7 +33,7 @@ def test_plan_and_forget():
     assert len(set_command(1439, 100)) <= COMMAND_MAX
 
 
-def test_what_does_not_fit_is_rejected():
+def test_invalid_commands_are_rejected():
     for minute, percent in ((-1, 0), (1440, 0), (0, -1), (0, 101), (0, 256)):
         raises(ValueError, set_command, minute, percent)
     state_machine = lit((420, 80))
@@ -42,7 +42,7 @@ def test_what_does_not_fit_is_rejected():
     assert state_machine.plan == {420: 80}
 
 
-def test_it_is_bounded():
+def test_plan_size_is_bounded():
     state_machine = lit(*[(minute, 1) for minute in range(TIMES_MAX)])
     assert state_machine.check(set_command(1000, 1)) == COMMITTED
     assert state_machine.apply(set_command(1000, 1)) == FULL and 1000 not in state_machine.plan
@@ -51,7 +51,7 @@ def test_it_is_bounded():
     assert state_machine.apply(set_command(1000, 1)) == COMMITTED
 
 
-def test_snapshot_and_digest_do_not_know_the_order():
+def test_snapshot_and_digest_are_independent_of_insertion_order():
     pairs = [(i * 37 % 1440, i) for i in range(40)]
     one, two = lit(*pairs), lit(*reversed(pairs))
     assert one.snapshot() == two.snapshot() and one.digest() == two.digest()

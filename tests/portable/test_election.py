@@ -1,4 +1,4 @@
-"""Leader election (§5.2, §5.4.1; thesis 3.10, 4.2.3, 6.2, 9.6): one test a rule."""
+"""Leader election (§5.2, §5.4.1; thesis 3.10, 4.2.3, 6.2, 9.6), with one test per rule."""
 
 from raftnow.raft.core import Raft
 from raftnow.raft.kvstore import KeyValueStore, set_command
@@ -25,7 +25,7 @@ from tests.portable.network import (
 )
 
 
-def stand(network, node_id):
+def campaign(network, node_id):
     """Make `node_id` a candidate of a new term, without pre-votes."""
     network.now_ms += LONG_MS
     raft = network[node_id]
@@ -49,22 +49,22 @@ def test_a_follower_campaigns_when_its_timeout_has_passed():
     assert network[1].term == network[2].term == 1 and network[2].vote == name(1)
 
 
-def test_one_vote_a_term_first_come_first_served():
+def test_one_vote_per_term_first_come_first_served():
     """§5.2. Two candidates in one term: the third votes once."""
     network = Network()
-    stand(network, 1)
-    stand(network, 2)
+    campaign(network, 1)
+    campaign(network, 2)
     network.settle()
     assert network[3].vote in (name(1), name(2))
     assert (network[1].role == LEADER) != (network[2].role == LEADER)
 
 
 def test_a_vote_of_an_older_term_does_not_count():
-    """§5.2: a candidate that stands again needs a majority of the new term."""
+    """§5.2: a candidate that campaigns again needs a majority in the new term."""
     network = Network()
-    stand(network, 1)
+    campaign(network, 1)
     network.frames.clear()
-    stand(network, 1)
+    campaign(network, 1)
     network.frames.clear()
     vote = make_message(VOTE, 2, 1, dst=1, flags=GRANTED)
     network[1].step(vote, network.now_ms)
@@ -74,8 +74,8 @@ def test_a_vote_of_an_older_term_does_not_count():
     assert network[1].role == LEADER
 
 
-def test_a_timeout_now_counts_in_its_own_term_only():
-    """Thesis 3.10. The same node leads again: played back, its old TimeoutNow would depose it."""
+def test_timeout_now_is_valid_only_in_its_own_term():
+    """Thesis 3.10. If the same node leads again, a replay of its old TimeoutNow would depose it."""
     network = with_leader()
     network[1].become_follower(1, NOBODY)
     network.elect(1)
@@ -85,8 +85,8 @@ def test_a_timeout_now_counts_in_its_own_term_only():
     assert network[3].role == CANDIDATE and network[3].term == 3
 
 
-def test_a_candidate_repeats_that_the_leader_hands_over():
-    """Else the voters, which have promised not to vote, would ignore all but the first request."""
+def test_repeated_vote_request_keeps_the_transfer_flag():
+    """Otherwise voters with an active lease grant would ignore all but the first request."""
     network = with_leader()
     network[3].step(make_message(TIMEOUT_NOW, 1, 1, dst=3), network.now_ms)
     network.flush(3)
@@ -96,7 +96,7 @@ def test_a_candidate_repeats_that_the_leader_hands_over():
     assert network[3].role == LEADER and network[3].term == 2
 
 
-def test_votes_do_not_leave_before_they_are_durable():
+def test_votes_are_not_sent_before_they_are_durable():
     network = Network()
     network[1].become_candidate()
     request = network[1].outbox.add(VOTE_REQUEST, 2, 1)
@@ -106,14 +106,14 @@ def test_votes_do_not_leave_before_they_are_durable():
     assert not sent
 
 
-def test_a_log_that_lacks_committed_entries_is_not_elected():
+def test_candidate_that_lacks_committed_entries_is_not_elected():
     """§5.4.1: the later last term wins, then the longer log. A high term does not help."""
     network = with_leader()
     network.cut = {(1, 3), (2, 3)}
     network.write(1, set_command(0, 7))
     network.cut = set()
     network[3].term = 5
-    stand(network, 3)
+    campaign(network, 3)
     network.settle()
     assert network[3].role == CANDIDATE and network[2].term == 6
     network.elect(2)
@@ -128,7 +128,7 @@ def test_a_higher_term_makes_a_leader_step_down():
     assert network[1].role == FOLLOWER and network[1].term == network[2].term == 2
 
 
-def test_an_old_leader_learns_its_fate_from_an_answer():
+def test_stale_leader_steps_down_on_higher_term_in_response():
     """§5.1: a stale AppendEntries is rejected with the newer term."""
     network = with_leader()
     network.cut = {(2, 1), (3, 1)}
@@ -142,8 +142,8 @@ def test_an_old_leader_learns_its_fate_from_an_answer():
     assert network[1].role == FOLLOWER and network[1].term == 2
 
 
-def test_a_candidate_that_nobody_hears_does_not_flood_the_channel():
-    """It repeats itself for as long as it is alone."""
+def test_isolated_candidate_does_not_flood_the_channel():
+    """It repeats its request for as long as it is isolated."""
     network = Network(2)
     count = 0
     for _ in range(2000):
@@ -153,8 +153,8 @@ def test_a_candidate_that_nobody_hears_does_not_flood_the_channel():
     assert 40 < count < 64
 
 
-def test_of_two_that_ask_at_the_same_time_one_makes_way():
-    """Else each would get half of the votes."""
+def test_one_of_two_simultaneous_pre_candidates_defers():
+    """Otherwise the vote would be split."""
     network = Network(5)
     network.cut = {(1, 4), (1, 5), (2, 3)}
     network.tick(300, [1, 2])
@@ -163,10 +163,10 @@ def test_of_two_that_ask_at_the_same_time_one_makes_way():
     assert network[2].role == FOLLOWER
 
 
-def test_votes_come_in_turn_until_somebody_leads():
-    """Together they would collide, and keep the candidate busy."""
+def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
+    """Simultaneous votes would collide, and keep the candidate busy."""
     network = Network(5)
-    stand(network, 1)
+    campaign(network, 1)
     waiting = {}
     for _, dst, frame in network.frames:
         network[dst].step(network.read(frame), network.now_ms)
@@ -176,15 +176,15 @@ def test_votes_come_in_turn_until_somebody_leads():
     slot_ms = network.settings.slot_ms
     second, last = waiting[slot_ms], waiting[3 * slot_ms]
     assert sorted(waiting)[:3] == [slot_ms, 2 * slot_ms, 3 * slot_ms]
-    last.become_follower(1, 1)  # it hears the leader
+    last.become_follower(1, 1)  # as on a heartbeat from the leader
     for raft, votes in ((second, 1), (last, 0)):
         raft.tick(network.now_ms + 3 * slot_ms)
         assert raft.outbox.waiting == votes
 
 
-def test_a_rejection_is_no_vote():
+def test_rejection_does_not_count_as_vote():
     network = Network()
-    stand(network, 1)
+    campaign(network, 1)
     rejection = make_message(VOTE, 2, 1, dst=1, flags=0)
     network[1].step(rejection, network.now_ms)
     assert network[1].role == CANDIDATE
@@ -193,7 +193,7 @@ def test_a_rejection_is_no_vote():
     assert network[1].role == LEADER
 
 
-def test_a_minority_elects_nobody_and_its_term_does_not_climb():
+def test_minority_elects_no_leader_and_keeps_its_term():
     """Thesis 9.6: without a majority of pre-votes there is no new term."""
     network = Network(5)
     network.isolate(1, 2)
@@ -203,8 +203,8 @@ def test_a_minority_elects_nobody_and_its_term_does_not_climb():
     assert network[1].role in (FOLLOWER, PRE_CANDIDATE) and network[1].term == network[2].term == 0
 
 
-def test_a_pre_vote_is_no_vote():
-    """Pre-vote rule: pre-votes never count for anything but pre-votes."""
+def test_pre_vote_does_not_count_as_vote():
+    """Pre-vote rule: a pre-vote changes no persistent state and cannot win an election."""
     network = Network()
     network.tick(300, [1])
     requests = list(network.frames)
@@ -214,16 +214,16 @@ def test_a_pre_vote_is_no_vote():
     assert network[2].vote == network[3].vote == NOBODY and not network[2].unsaved
     answers = list(network.frames)
     network.frames.clear()
-    stand(network, 1)
+    campaign(network, 1)
     network.frames.clear()
-    network[1].term = 0  # the very term that the pre-votes name
+    network[1].term = 0  # the term that the pre-votes carry
     for _, dst, frame in answers:
         network.deliver(dst, frame)
     assert network[1].role == CANDIDATE and network[1].granted == [name(1)]
 
 
-def test_who_hears_a_leader_helps_nobody_against_it():
-    """Thesis 4.2.3: not even the candidate's term counts."""
+def test_node_in_contact_with_leader_ignores_vote_requests():
+    """Thesis 4.2.3: it does not even adopt the candidate's term."""
     network = with_leader()
     request = make_message(VOTE_REQUEST, 3, 9, last_index=99, last_term=9, flags=0)
     for node_id in (1, 2):
@@ -234,8 +234,8 @@ def test_who_hears_a_leader_helps_nobody_against_it():
     assert network[2].term == 9 and network[2].vote == name(3)
 
 
-def test_a_leader_that_nobody_answers_steps_down():
-    """Thesis 6.2: its frames go out, but no ack comes in; the others find another."""
+def test_leader_steps_down_without_acks_from_a_quorum():
+    """Thesis 6.2: the leader can send but not receive; the others then elect a new one."""
     network = with_leader(5)
     network.cut = {(i, 1) for i in (2, 3, 4, 5)}
     network.tick(network.settings.quorum_ms - 1, [1])
@@ -247,7 +247,7 @@ def test_a_leader_that_nobody_answers_steps_down():
     assert network[2].role == LEADER
 
 
-def test_a_successor_that_lags_is_brought_up_first():
+def test_lagging_transfer_target_is_caught_up_first():
     """hashicorp/raft #487: an entry that the target lacks would let the old leader win again."""
     network = with_leader()
     network.cut = {(1, 3)}
@@ -259,14 +259,14 @@ def test_a_successor_that_lags_is_brought_up_first():
     assert network[3].role == LEADER and network.entries(3)[:31] == network.entries(1)[:31]
 
 
-def test_only_another_voter_can_take_over():
+def test_transfer_target_must_be_another_voter():
     network = with_leader()
     for target in (1, 9):
         assert "voter" in str(raises(ValueError, network[1].transfer, target))
 
 
-def test_an_old_timeout_now_does_nothing():
-    """Played back in a later term, TimeoutNow must not start an election."""
+def test_stale_timeout_now_is_ignored():
+    """A TimeoutNow that is replayed in a later term must not start an election."""
     network = with_leader()
     network[1].transfer(3)
     network.tick(0, [1])
@@ -278,10 +278,12 @@ def test_an_old_timeout_now_does_nothing():
     assert network[3].role == FOLLOWER and network[3].term == term
 
 
-def test_a_lone_voter_leads_only_when_its_vote_is_durable():
-    """Found by the simulator: it asked for votes and led in one step, a power cut took the vote,
-    and then it voted for another candidate of that term: it was the last voter left, and that one's
-    removal was not committed. Nor may its AppendEntries leave before its term (Figure 2)."""
+def test_single_voter_leads_only_once_its_vote_is_durable():
+    """Figure 2: no AppendEntries may be sent before the term and vote are durable.
+
+    Found by the simulator: the last remaining voter campaigned and led in one step, lost its vote
+    in a power cut, and then voted in the same term for a node whose removal was uncommitted.
+    """
     network = Network(1)
     raft = network[1]
     raft.election_at_ms = network.now_ms = LONG_MS
@@ -295,11 +297,11 @@ def test_a_lone_voter_leads_only_when_its_vote_is_durable():
     assert network[1].commit_index == 1
 
 
-# Where heartbeats get lost.
+# Lossy links.
 
 
 def waits_ms(gaps_ms):
-    """How long follower 2 waits for a leader whose heartbeats came with these silences between."""
+    """Return the election timeout (ms) of follower 2 after heartbeats at intervals `gaps_ms`."""
     network = Network(3)
     raft = network[2]
     raft.leader_contact_ms = network.now_ms
@@ -311,17 +313,17 @@ def waits_ms(gaps_ms):
     return raft.election_at_ms - network.now_ms
 
 
-def test_a_follower_that_hears_badly_waits_longer():
+def test_election_timeout_grows_on_a_lossy_link():
     usual = waits_ms([50] * 5)
-    assert waits_ms([50, 150, 50]) == usual, "two lost heartbeats are nothing"
+    assert waits_ms([50, 150, 50]) == usual, "two lost heartbeats are tolerated"
     assert usual + 250 < waits_ms([50, 250, 50]) <= usual + 3 * 300
     assert waits_ms([50, 250] + [50] * 200) == usual
 
 
-def test_a_vote_that_is_given_again_costs_no_time():
-    """Its candidate repeats itself, and may never win: another one has to try, too."""
+def test_repeated_vote_does_not_reset_the_election_timer():
+    """The candidate may repeat its request without ever winning; others must get to campaign."""
     network = Network()
-    stand(network, 1)
+    campaign(network, 1)
     request = [frame for _, dst, frame in network.frames if dst == 2][0]
     network.deliver(2, request)
     assert network[2].vote == name(1)
@@ -331,8 +333,8 @@ def test_a_vote_that_is_given_again_costs_no_time():
     assert network[2].election_at_ms == at_ms
 
 
-def test_nodes_wait_for_different_times():
-    """§5.2, §9.3: else they would ask for votes together, again and again."""
+def test_election_timeouts_are_randomized():
+    """§5.2, §9.3: otherwise split votes would repeat indefinitely."""
     waits = set()
     for drawn in (0, 50, 99):
         raft = Raft(

@@ -1,5 +1,4 @@
-"""Frame numbers run out after 12 days, and encryption must not use one twice. So a node begins a
-new epoch before."""
+"""Epoch rollover: frame numbers run out after 12 days, and encryption must never reuse one."""
 
 from raftnow.collector.finder import ChannelFinder
 from raftnow.raft.kvstore import set_command
@@ -17,7 +16,7 @@ def led():
 
 
 def age(testbed, number):
-    """Leave hardly any frame numbers to node `number`."""
+    """Advance the frame numbers of node `number` until they are almost exhausted."""
     codec = testbed[number].driver.codec
     codec.began_ms -= END_MS - 2**20 - 100 - codec.clock(testbed.now_ms)
 

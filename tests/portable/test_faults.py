@@ -1,4 +1,4 @@
-"""A client can inject faults. They do what they should, and end by themselves."""
+"""Fault injection: each fault has the intended effect, and expires by itself."""
 
 from raftnow.firmware.admin import BAD_ADMIN_REQUEST, NO_FAULTS
 from raftnow.firmware.faults import DEAFEN, HEAL, MUTE, PAUSE, REBOOT, STEP_DOWN, TIME_OUT, body
@@ -18,14 +18,14 @@ class FaultyTestbed(Testbed):
             self.introduce(node_id)
 
     def inject(self, dst, what, amount=0, lasts_s=2, members=()):
-        """Inject a fault at node `dst`; returns the code of the result."""
+        """Inject a fault at node `dst`, and return the result code."""
         self.client_sends(FAULT, dst, self.now_ms, body(amount, lasts_s, members), operation=what)
         self.run(3)
         return self.client_receives(RESULT)[-1].code
 
 
 def sent(testbed, node_id, ms):
-    """How many frames node `node_id` sends within `ms`."""
+    """Run for `ms`, and return the number of frames that `node_id` sent."""
     testbed.frames = []
     testbed.run(ms)
     return len([number for number, _ in testbed.frames if number == node_id])
@@ -56,7 +56,7 @@ def test_a_client_can_heal_a_mute_and_deaf_node():
     assert testbed.client_receives(STATUS)
     usual = sent(testbed, node_id, 1000)
     assert testbed.inject(node_id, MUTE, 30, 600) == ACCEPTED
-    assert 0 < sent(testbed, node_id, 1000) < usual, "a part of its frames is lost"
+    assert 0 < sent(testbed, node_id, 1000) < usual, "some of its frames are dropped"
 
 
 def test_a_node_can_be_deaf_to_some_nodes_only():
@@ -75,7 +75,7 @@ def test_a_node_can_be_deaf_to_some_nodes_only():
     assert testbed[one].raft.term == before
 
 
-def test_the_short_frames_of_strangers_do_not_harm_a_deaf_node():
+def test_short_foreign_frames_do_not_harm_a_deaf_node():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
     assert testbed.inject(node_id, DEAFEN, 100) == ACCEPTED
@@ -84,7 +84,7 @@ def test_the_short_frames_of_strangers_do_not_harm_a_deaf_node():
     assert testbed[node_id].driver.codec.drops["short"] == before + 3
 
 
-def test_a_leader_steps_down_and_another_takes_over():
+def test_step_down_fault_causes_a_leader_change():
     testbed = FaultyTestbed()
     old = testbed.leader().number
     follower = testbed.other_than()
@@ -93,7 +93,7 @@ def test_a_leader_steps_down_and_another_takes_over():
     testbed.run(800)
     assert testbed.leader().number != old
     assert testbed.inject(old, TIME_OUT, 5) == ACCEPTED
-    assert testbed[old].raft.election_at_ms <= testbed.now_ms + 5, "and may stand again"
+    assert testbed[old].raft.election_at_ms <= testbed.now_ms + 5, "it may campaign again"
 
 
 def test_a_node_answers_before_it_pauses_or_restarts():
@@ -111,7 +111,7 @@ def test_a_node_answers_before_it_pauses_or_restarts():
     assert testbed.done[-1] == (node_id, "restarts")
 
 
-def test_a_recorded_fault_does_nothing():
+def test_replayed_fault_is_ignored():
     testbed = FaultyTestbed()
     node_id = testbed.leader().number
     recorded = testbed.client_sends(FAULT, node_id, 1, body(100, 1), operation=MUTE)

@@ -7,7 +7,7 @@ from raftnow.raft import membership
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST
 from raftnow.tools.sim.memory_broker import is_legal_topic
-from tests.portable.test_gateway import House
+from tests.portable.test_gateway import GatewayTestbed
 
 BASE = "raftnow/demo/"
 
@@ -23,10 +23,10 @@ class RandomDraws:
         return self._state % limit
 
 
-def record_changes(house: House, key: int) -> list:
-    """Returns a list that gets each value that `key` takes on the present leader."""
+def record_changes(testbed: GatewayTestbed, key: int) -> list:
+    """Return a list that collects each new value of `key` on the current leader."""
     values = []
-    house.leader().driver.state_machine.changed = lambda name, value: (
+    testbed.leader().driver.state_machine.changed = lambda name, value: (
         name == key and values.append(value)
     )
     return values
@@ -36,41 +36,41 @@ def record_changes(house: House, key: int) -> list:
 
 
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
-    house = House(5)
-    house.want(1, "9")
-    house.until(lambda: house.told("store/1") == "9")
-    values = record_changes(house, 1)
-    house.isolate(house.named())
-    house.want(1, "1")
-    house.want(1, "2")
-    house.until(lambda: house.told("store/1") == "2")
-    house.cut = set()
-    house.run(5000)
+    testbed = GatewayTestbed(5)
+    testbed.request_write(1, "9")
+    testbed.until(lambda: testbed.retained("store/1") == "9")
+    values = record_changes(testbed, 1)
+    testbed.isolate(testbed.gateway_id())
+    testbed.request_write(1, "1")
+    testbed.request_write(1, "2")
+    testbed.until(lambda: testbed.retained("store/1") == "2")
+    testbed.cut = set()
+    testbed.run(5000)
     assert values == [1, 2]
 
 
 def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
-    house = House(proposal_ms=60_000)
-    house.want(1, "9")
-    house.until(lambda: house.told("store/1") == "9")
-    values, first = record_changes(house, 1), house.named()
-    house.drop = lambda message, to: message.type == FORWARD and message.src == first
-    house.isolate(first)
-    house.want(1, "1")
-    house.want(1, "2")
-    house.until(lambda: house.told("store/1") == "2")
-    house.isolate(house.named())
-    house.until(lambda: house.named() == first)
-    house.drop = None
-    house.run(5000)
+    testbed = GatewayTestbed(proposal_ms=60_000)
+    testbed.request_write(1, "9")
+    testbed.until(lambda: testbed.retained("store/1") == "9")
+    values, first = record_changes(testbed, 1), testbed.gateway_id()
+    testbed.drop = lambda message, to: message.type == FORWARD and message.src == first
+    testbed.isolate(first)
+    testbed.request_write(1, "1")
+    testbed.request_write(1, "2")
+    testbed.until(lambda: testbed.retained("store/1") == "2")
+    testbed.isolate(testbed.gateway_id())
+    testbed.until(lambda: testbed.gateway_id() == first)
+    testbed.drop = None
+    testbed.run(5000)
     assert values == [1, 2]
 
 
 def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
-    house = House(proposal_ms=10_000)
-    house.want(1, "9")
-    house.until(lambda: house.told("store/1") == "9")
-    values = record_changes(house, 1)
+    testbed = GatewayTestbed(proposal_ms=10_000)
+    testbed.request_write(1, "9")
+    testbed.until(lambda: testbed.retained("store/1") == "9")
+    values = record_changes(testbed, 1)
     command = set_command(1, 1)
     copies = []
 
@@ -79,69 +79,73 @@ def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
             copies.append(message.data)
         return message.type == FORWARD and copies and message.data == copies[0]
 
-    house.drop = drop_first_write
-    house.want(1, "1")
-    house.until(lambda: copies)
-    house.broker.connection.send_packet(0xE0, b"\x8b")
-    house.want(1, "2")
-    house.run(4000)
-    house.drop = None
-    house.run(4000)
+    testbed.drop = drop_first_write
+    testbed.request_write(1, "1")
+    testbed.until(lambda: copies)
+    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    testbed.request_write(1, "2")
+    testbed.run(4000)
+    testbed.drop = None
+    testbed.run(4000)
     assert values == [1, 2]
 
 
 def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
-    house = House(5)
-    values = record_changes(house, 1)
-    house.run(500)
-    house.broker.connection.is_stalled = True
+    testbed = GatewayTestbed(5)
+    values = record_changes(testbed, 1)
+    testbed.run(500)
+    testbed.broker.connection.is_stalled = True
     for value in range(1, 4):
-        house.want(1, str(value))
-    house.run(1000)
-    house.kill(house.named())
-    house.until(lambda: house.told("store/1") == "3")
-    house.run(1000)
+        testbed.request_write(1, str(value))
+    testbed.run(1000)
+    testbed.kill(testbed.gateway_id())
+    testbed.until(lambda: testbed.retained("store/1") == "3")
+    testbed.run(1000)
     assert values == [1, 2, 3]
 
 
 def run_with_random_faults(seed: int) -> int:
-    """Send rising values while the gateway is disturbed; check that no node ever applies a lower
-    value after a higher one. Returns the number of times that the gateway changed."""
+    """Write increasing values under random faults, and return the number of gateway failovers.
+
+    Asserts that no node ever applies a lower value after a higher one.
+    """
     draws = RandomDraws(seed)
-    house = House(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
-    broker = house.broker
-    applied = {number: [0] for number in house.nodes}
+    testbed = GatewayTestbed(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
+    broker = testbed.broker
+    applied = {number: [0] for number in testbed.nodes}
     for number, values in applied.items():
-        house[number].driver.state_machine.changed = lambda key, value, to=values: to.append(value)
+        testbed[number].driver.state_machine.changed = lambda key, value, to=values: to.append(
+            value
+        )
     sent = failovers = 0
-    gateway = house.named()
+    gateway = testbed.gateway_id()
     for _ in range(12):
-        house.cut, house.drop = set(), None
+        testbed.cut, testbed.drop = set(), None
         fault = draws.below(6)
         if fault < 2:
-            house.isolate(gateway)
+            testbed.isolate(gateway)
         elif fault == 2:
-            house.cut = {(gateway, other) for other in house.nodes}
+            testbed.cut = {(gateway, other) for other in testbed.nodes}
         elif fault == 3:
-            house.drop = lambda message, to: message.type == FORWARD and draws.below(10) > 0
-        elif house.leader() is not None:
-            house.isolate(house.leader().number)
+            testbed.drop = lambda message, to: message.type == FORWARD and draws.below(10) > 0
+        elif testbed.leader() is not None:
+            testbed.isolate(testbed.leader().number)
         for _ in range(1 + draws.below(16)):
             if broker.unacknowledged() < RECEIVE_MAXIMUM and draws.below(2):
                 sent += 1
-                house.want(1, str(sent))
+                testbed.request_write(1, str(sent))
             if broker.connection is not None and not draws.below(20):
                 broker.connection.is_stalled = True
             if broker.connection is not None and not draws.below(20):
                 broker.disconnect(0x8B)
-            house.run(250)
-        if house.leader() is not None and house.named() != gateway:
-            gateway = house.named()
+            testbed.run(250)
+        if testbed.leader() is not None and testbed.gateway_id() != gateway:
+            gateway = testbed.gateway_id()
             failovers += 1
-    house.cut, house.drop = set(), None
-    house.want(1, str(sent + 1))
-    house.until(lambda: house.told("store/1") == str(sent + 1), 90_000)
-    house.run(3000)
+    testbed.cut, testbed.drop = set(), None
+    testbed.request_write(1, str(sent + 1))
+    testbed.until(lambda: testbed.retained("store/1") == str(sent + 1), 90_000)
+    testbed.run(3000)
     for values in applied.values():
         assert values == sorted(values) and values[-1] == sent + 1, (seed, values)
     return failovers
@@ -152,55 +156,55 @@ def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
     assert sum([run_with_random_faults(seed) for seed in seeds]) >= len(seeds)
 
 
-# The search for the router does not cost the cluster its leader.
+# Scanning for the router does not cost the cluster its leader.
 
 
 def test_bare_majority_keeps_its_leader_while_there_is_no_router():
-    house = House(5)
-    house.kill(house.named())
-    house.kill(house.other_than(house.named()))
-    house.broker.has_router = False
-    term = house.leader().raft.term
+    testbed = GatewayTestbed(5)
+    testbed.kill(testbed.gateway_id())
+    testbed.kill(testbed.other_than(testbed.gateway_id()))
+    testbed.broker.has_router = False
+    term = testbed.leader().raft.term
     for value in range(60):
-        house.run(1000)
-        assert house.leader() is not None and house.leader().raft.term == term, value
-    house.broker.has_router = True
-    house.until(house.is_online, 70_000)
-    assert house.leader().raft.term == term
+        testbed.run(1000)
+        assert testbed.leader() is not None and testbed.leader().raft.term == term, value
+    testbed.broker.has_router = True
+    testbed.until(testbed.is_online, 70_000)
+    assert testbed.leader().raft.term == term
 
 
 def test_three_nodes_fail_over_to_a_router_on_channel_11():
-    house = House()
-    house.run(10_000)  # the cluster stays on a channel for that long
-    house.broker.channel = 11
-    house.until(lambda: house.is_online() and house.status()[1] == 11, 60_000)
-    first, term = house.named(), house.leader().raft.term
-    house.kill(first)
-    house.until(lambda: house.named() != first and house.is_online(), 6000)
-    assert house.leader().raft.term == term
+    testbed = GatewayTestbed()
+    testbed.run(10_000)  # the cluster stays on a channel for that long
+    testbed.broker.channel = 11
+    testbed.until(lambda: testbed.is_online() and testbed.status()[1] == 11, 60_000)
+    first, term = testbed.gateway_id(), testbed.leader().raft.term
+    testbed.kill(first)
+    testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online(), 6000)
+    assert testbed.leader().raft.term == term
 
 
 def test_gateway_that_is_elected_after_a_power_cut_does_not_search_as_leader():
-    house = House()
-    gateway = house.named()
-    house.broker.has_router = False
-    house.broker.connection.close()
-    for number in house.nodes:
-        house.routers[number].leave(1)
-        house.start(number)
-    house.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
-    house.until(lambda: house.leader() is not None)
-    house.drop = None
-    term = house.leader().raft.term
-    house.run(15_000)
-    assert (house.leader().number, house.leader().raft.term) == (gateway, term)
+    testbed = GatewayTestbed()
+    gateway = testbed.gateway_id()
+    testbed.broker.has_router = False
+    testbed.broker.connection.close()
+    for number in testbed.nodes:
+        testbed.routers[number].leave(1)
+        testbed.start(number)
+    testbed.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
+    testbed.until(lambda: testbed.leader() is not None)
+    testbed.drop = None
+    term = testbed.leader().raft.term
+    testbed.run(15_000)
+    assert (testbed.leader().number, testbed.leader().raft.term) == (gateway, term)
 
 
-# Everything that a broker can send or withhold has a bound.
+# Resource use is bounded, whatever the broker sends or withholds.
 
 
 def weight(value) -> int:
-    """Roughly the bytes that the gateway's own objects and containers keep alive."""
+    """Estimate the bytes that the gateway's own objects and containers keep alive."""
     if isinstance(value, (str, bytes, bytearray)):
         return 16 + len(value)
     if type(value).__name__ in ("BrokerConnection", "MqttClient"):
@@ -212,11 +216,13 @@ def weight(value) -> int:
     return 16 + sum([4 + weight(one) for one in value])
 
 
-def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> House:
-    """Call `attack(house, connection, n)` every 20 ms. The gateway's memory stays bounded, the
-    leader stays, and a change gets through afterwards."""
-    house = House()
-    term, gateway = house.leader().raft.term, house.named()
+def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
+    """Call `attack(testbed, connection, n)` every 20 ms, and assert that the gateway survives.
+
+    Its memory must stay bounded, the leader must not change, and a later write must succeed.
+    """
+    testbed = GatewayTestbed()
+    term, gateway = testbed.leader().raft.term, testbed.gateway_id()
     connections = []
     turn = BrokerConnection.poll
 
@@ -227,21 +233,21 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> House:
     BrokerConnection.poll = watched_turn
     try:
         for n in range(ms // 20):
-            if house.broker.connection is not None:
-                attack(house, house.broker.connection, n)
-            house.run(20)
+            if testbed.broker.connection is not None:
+                attack(testbed, testbed.broker.connection, n)
+            testbed.run(20)
             if connections and n % 10 == 0:
                 assert weight(connections[0]) < bytes_max
     finally:
         BrokerConnection.poll = turn
-    house.want(2, "7")
-    house.until(lambda: house.told("store/2") == "7", 60_000)
-    assert (house.leader().raft.term, house.named()) == (term, gateway)
-    return house
+    testbed.request_write(2, "7")
+    testbed.until(lambda: testbed.retained("store/2") == "7", 60_000)
+    assert (testbed.leader().raft.term, testbed.gateway_id()) == (term, gateway)
+    return testbed
 
 
 def test_flood_of_values_for_unknown_keys_is_bounded():
-    def attack(house, connection, n):
+    def attack(testbed, connection, n):
         for part in range(4):
             connection.deliver(0, 0, BASE + "store/%029d-%d" % (n, part), "x" * 120)
 
@@ -249,22 +255,22 @@ def test_flood_of_values_for_unknown_keys_is_bounded():
 
 
 def test_flood_of_states_for_unknown_nodes_is_bounded():
-    def attack(house, connection, n):
+    def attack(testbed, connection, n):
         for part in range(4):
             connection.deliver(0, 0, BASE + "node/%d" % (4 * n + part), "{}")
 
     check_bounded(attack, 3000)
 
 
-def test_long_changes_that_wait_are_bounded():
+def test_backlog_of_long_writes_is_bounded():
     check_long_changes("k" * 900, "5")
     check_long_changes("1", "v" * 900)
 
 
 def check_long_changes(name: str, text: str) -> None:
-    def attack(house, connection, n):
-        house.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
-        house.broker.publish_to_client(
+    def attack(testbed, connection, n):
+        testbed.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
+        testbed.broker.publish_to_client(
             BASE + "store/%s/set" % (name if n else 1), text if n else "5"
         )
 
@@ -272,7 +278,7 @@ def check_long_changes(name: str, text: str) -> None:
 
 
 def test_results_for_a_broker_that_does_not_read_are_bounded():
-    def attack(house, connection, n):
+    def attack(testbed, connection, n):
         connection.is_stalled = True
         connection.deliver(0, 0, BASE + "store/1/set", "not a number")
 
@@ -280,7 +286,9 @@ def test_results_for_a_broker_that_does_not_read_are_bounded():
 
 
 def test_oversized_packet_is_not_buffered():
-    check_bounded(lambda house, to, n: to.send_raw(bytes(2000) if n else b"\x30\xff\xff\x7f"), 600)
+    check_bounded(
+        lambda testbed, to, n: to.send_raw(bytes(2000) if n else b"\x30\xff\xff\x7f"), 600
+    )
 
 
 def test_random_bytes_from_the_broker_only_end_the_connection():
@@ -295,7 +303,7 @@ def test_random_bytes_from_the_broker_only_end_the_connection():
         b"\x30" + b"\xff" * 9,
     )
 
-    def attack(house, connection, n):
+    def attack(testbed, connection, n):
         start = starts[draws.below(len(starts))]
         connection.send_raw(start + bytes([draws.below(256) for _ in range(draws.below(300))]))
 
@@ -305,58 +313,60 @@ def test_random_bytes_from_the_broker_only_end_the_connection():
 def test_messages_on_unexpected_topics_are_ignored():
     topics = "x", BASE + "x", BASE + "node/²", BASE + "node/0", BASE + "node/1/set"
     topics += BASE + "store/1/get", BASE + "store/%", BASE + "store/%ff"
-    house = check_bounded(lambda house, to, n: house.broker.want(topics[n], "5"), 20 * len(topics))
-    assert house.leader().values[1] == 0 and house.broker.unacknowledged() == 0
-    assert house.told("leader") == str(house.leader().number)
+    testbed = check_bounded(
+        lambda testbed, to, n: testbed.broker.want(topics[n], "5"), 20 * len(topics)
+    )
+    assert testbed.leader().values[1] == 0 and testbed.broker.unacknowledged() == 0
+    assert testbed.retained("leader") == str(testbed.leader().number)
 
 
-def test_connection_ends_if_the_broker_talks_but_answers_no_ping():
-    house = House()
-    connection = house.broker.connection
+def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
+    testbed = GatewayTestbed()
+    connection = testbed.broker.connection
     connection.write = len  # the packets get lost
-    house.broker.check_keep_alive = lambda stream: None
+    testbed.broker.check_keep_alive = lambda stream: None
     for _ in range(65):
         connection.deliver(0, 0, "homeassistant/status", "offline")
-        house.run(1000)
-    assert house.broker.connection is not connection
+        testbed.run(1000)
+    assert testbed.broker.connection is not connection
 
 
 def test_repeated_birth_messages_do_not_starve_any_key():
-    house = House()
+    testbed = GatewayTestbed()
     for key in range(10, 40):
-        house.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
-    house.broker.kept.clear()
-    house.broker.said.clear()
+        testbed.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
+    testbed.broker.kept.clear()
+    testbed.broker.said.clear()
     for _ in range(250):
-        house.broker.publish_to_client("homeassistant/status", "online")
-        house.run(20)
-    topics = [topic for topic, _ in house.broker.said]
+        testbed.broker.publish_to_client("homeassistant/status", "online")
+        testbed.run(20)
+    topics = [topic for topic, _ in testbed.broker.said]
     assert [topics.count(BASE + "store/%d" % key) for key in range(40)[10:]] == [1] * 30
 
 
 def test_key_that_changes_all_the_time_does_not_starve_the_others():
-    house = House(turn_ms=20)
-    house.run(2000)
-    house.leader().raft.propose(set_command(0, 1))
-    house.leader().raft.propose(set_command(1, 5))
-    house.leader().raft.propose(set_command(4, 5))
+    testbed = GatewayTestbed(turn_ms=20)
+    testbed.run(2000)
+    testbed.leader().raft.propose(set_command(0, 1))
+    testbed.leader().raft.propose(set_command(1, 5))
+    testbed.leader().raft.propose(set_command(4, 5))
     for value in range(2, 100):
         for key in (0, 2, 3):
-            house.leader().driver.replica.propose(set_command(key, value), lambda *result: None)
-        house.run(20)
-    assert (house.told("store/1"), house.told("store/4")) == ("5", "5")
+            testbed.leader().driver.replica.propose(set_command(key, value), lambda *result: None)
+        testbed.run(20)
+    assert (testbed.retained("store/1"), testbed.retained("store/4")) == ("5", "5")
 
 
 def test_3000_retained_values_are_cleared_in_batches():
-    house = House(5)
+    testbed = GatewayTestbed(5)
     for number in range(3000):
-        house.broker.kept[BASE + "store/junk %d" % number] = "1"
-    house.kill(house.named())
-    house.want(1, "7")
-    house.until(lambda: house.told("store/1") == "7", 30_000)
-    house.run(3000)
-    left = len([topic for topic in house.broker.kept if "/junk" in topic])
-    assert 2900 < left < 3000 and house.broker.disconnects == []
+        testbed.broker.kept[BASE + "store/junk %d" % number] = "1"
+    testbed.kill(testbed.gateway_id())
+    testbed.request_write(1, "7")
+    testbed.until(lambda: testbed.retained("store/1") == "7", 30_000)
+    testbed.run(3000)
+    left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
+    assert 2900 < left < 3000 and testbed.broker.disconnects == []
 
 
 # The MQTT protocol.
@@ -373,31 +383,31 @@ def test_every_key_has_a_legal_topic_of_its_own():
 
 
 def test_key_with_a_control_character_is_published_and_can_be_set():
-    house = House()
-    house.at_leader(lambda raft: raft.propose(set_command("a\x7f", 1)))
-    house.want("a%7F", "2")
-    house.until(lambda: house.told("store/a%7F") == "2")
-    assert house.broker.disconnects == []
+    testbed = GatewayTestbed()
+    testbed.at_leader(lambda raft: raft.propose(set_command("a\x7f", 1)))
+    testbed.request_write("a%7F", "2")
+    testbed.until(lambda: testbed.retained("store/a%7F") == "2")
+    assert testbed.broker.disconnects == []
 
 
 def test_client_pings_although_it_keeps_receiving():
-    house = House()
+    testbed = GatewayTestbed()
     for _ in range(75):
-        house.broker.publish_to_client("homeassistant/status", "offline")
-        house.run(200)
-        assert house.broker.disconnects == []
-    assert house.status()[2] == ACTIVE
+        testbed.broker.publish_to_client("homeassistant/status", "offline")
+        testbed.run(200)
+        assert testbed.broker.disconnects == []
+    assert testbed.status()[2] == ACTIVE
 
 
 def test_removed_node_loses_its_entity():
-    house = House(5)
-    number = house.other_than(house.named())
+    testbed = GatewayTestbed(5)
+    number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
-    house.until(lambda: config in house.broker.kept)
-    house.kill(number)
-    house.at_leader(membership.change_role, number, REMOVED)
-    house.run(3000)
-    assert config not in house.broker.kept and house.told("node/%d" % number) is None
+    testbed.until(lambda: config in testbed.broker.kept)
+    testbed.kill(number)
+    testbed.at_leader(membership.change_role, number, REMOVED)
+    testbed.run(3000)
+    assert config not in testbed.broker.kept and testbed.retained("node/%d" % number) is None
 
 
 def test_only_ascii_digits_make_a_number():

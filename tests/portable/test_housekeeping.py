@@ -1,5 +1,4 @@
-"""The watchdog is fed while the loop works, a node with a broken radio restarts, and garbage is
-collected when nobody waits."""
+"""The watchdog, the radio health check, and garbage collection in idle time."""
 
 from raftnow.firmware.health.housekeeping import HEALTHY_MS, IdleGc, RadioCheck, Watchdog
 
@@ -16,7 +15,7 @@ class Hardware:
         self.forgets += 1
 
 
-def test_the_watchdog_gets_no_food_while_work_stays_undone():
+def test_watchdog_is_not_fed_while_work_is_overdue():
     hardware = Hardware()
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
     watchdog.check(50, 10)
@@ -35,7 +34,7 @@ def test_the_watchdog_is_fed_if_the_loop_is_late_but_works():
     assert hardware.feeds == 100
 
 
-def test_after_a_minute_crashes_are_forgotten_once():
+def test_crash_count_is_reset_once_after_a_healthy_minute():
     hardware = Hardware()
     watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 7)
     for now_ms in range(7, HEALTHY_MS, 100):
@@ -51,7 +50,7 @@ class CountingRadio:
     is_silent = False
 
 
-def test_a_radio_that_sends_nothing_is_noticed_at_once():
+def test_radio_that_cannot_send_is_detected_immediately():
     radio = CountingRadio()
     check = RadioCheck(radio)
     assert check.failure(1000) is None
@@ -59,12 +58,12 @@ def test_a_radio_that_sends_nothing_is_noticed_at_once():
     assert "sends nothing" in check.failure(1010, may_be_alone=True)
 
 
-def test_a_node_that_hears_nobody_restarts_once():
+def test_node_that_stops_receiving_restarts_once():
     radio = CountingRadio()
     check = RadioCheck(radio)
     for now_ms in range(0, 86_400_000, 60_000):
-        assert check.failure(now_ms) is None, "no cluster was there since it has started"
-        radio.received += now_ms % 300_000 == 0  # a sensor next door
+        assert check.failure(now_ms) is None, "it has seen no cluster since it booted"
+        radio.received += now_ms % 300_000 == 0  # an unrelated sensor nearby
     check = RadioCheck(radio)
     radio.received = 1200
     assert check.failure(200_000) is None and check.failure(259_999) is None
@@ -75,7 +74,7 @@ def test_a_node_that_hears_nobody_restarts_once():
 
 
 class Heap:
-    """Each frame takes 1200 bytes of it."""
+    """A fake heap. The tests allocate 1200 bytes of it per frame."""
 
     def __init__(self, free):
         self.size = free
@@ -102,7 +101,7 @@ def test_garbage_is_collected_in_quiet_moments_before_the_heap_is_full():
     assert 120 < heap.collections < 250
 
 
-def test_no_garbage_is_collected_while_somebody_waits_or_if_there_is_little():
+def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
     for received in range(1000):

@@ -1,5 +1,4 @@
-"""Frame validation rule: a node ignores what no correct member can have sent, and its log never
-grows beyond a limit."""
+"""Frame validation rule: frames that no correct member can send are ignored; logs are bounded."""
 
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
@@ -19,7 +18,7 @@ from tests.portable.network import Network, make_message, with_leader
 
 
 def written():
-    """Node 1 leads term 1; entries 1 (its first) and 2 are committed everywhere."""
+    """Return a network in which node 1 leads term 1, with entries 1 and 2 committed everywhere."""
     network = with_leader()
     network.write(1, set_command(0, 5))
     assert network[2].commit_index == 2
@@ -31,21 +30,21 @@ def state(raft):
 
 
 def rejects(raft, message, now_ms):
-    """It is ignored: there is no answer, and no timer is reset."""
+    """Return whether `raft` ignores `message`: no state change, response or timer reset."""
     before = state(raft) + (raft.election_at_ms, raft.leader_contact_ms, raft.outbox.waiting)
     rejected = raft.step(message, now_ms) is False
     after = state(raft) + (raft.election_at_ms, raft.leader_contact_ms, raft.outbox.waiting)
     return rejected and after == before
 
 
-def test_a_leader_rejects_another_one_of_its_term():
+def test_leader_rejects_another_leader_of_the_same_term():
     network = written()
     leader = network[1]
     assert rejects(leader, make_message(APPEND, 3, 1, prev_index=2, prev_term=1), network.now_ms)
     assert rejects(leader, make_message(SNAPSHOT, 3, 1, last_index=9, last_term=1), network.now_ms)
 
 
-def test_a_leader_that_lacks_what_is_committed_is_rejected():
+def test_leader_that_lacks_committed_entries_is_rejected():
     network = written()
     raft, now_ms = network[2], network.now_ms
     other = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
@@ -66,7 +65,7 @@ def test_a_leader_that_lacks_what_is_committed_is_rejected():
     assert network.entries(2) == network.entries(1)
 
 
-def test_what_can_be_no_log_is_rejected():
+def test_entries_with_decreasing_or_future_terms_are_rejected():
     network = written()
     raft, now_ms = network[2], network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
@@ -77,16 +76,16 @@ def test_what_can_be_no_log_is_rejected():
     assert rejects(raft, make_message(SNAPSHOT, 3, 4, last_index=9, last_term=5), now_ms)
 
 
-def test_a_term_far_ahead_ends_no_elections():
+def test_implausibly_high_term_is_ignored():
     network = written()
-    raft, now_ms = network[2], network.now_ms + 10_000  # no promise, no leader
+    raft, now_ms = network[2], network.now_ms + 10_000  # lease grant and leader contact expired
     for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
         message = make_message(VOTE_REQUEST, 3, term, last_index=9, last_term=1, flags=0)
         assert rejects(raft, message, now_ms) != is_believed and (raft.term == term) == is_believed
 
 
 def full(**settings):
-    """Node 2 hears a leader of term 2 that commits nothing, until it takes no more."""
+    """Fill the log of node 2 from a leader of term 2 that never commits."""
     network = Network(3, Settings(**settings))
     raft = network[2]
     index = 0
@@ -102,20 +101,20 @@ def full(**settings):
         answers.clear()
         raft.outbox.drain(lambda m: answers.append((m.type, m.flags & SUCCESS, m.index)), True)
         if raft.log.last_index == index:
-            assert answers == [(ACK, SUCCESS, index)], "it says how far it has them"
+            assert answers == [(ACK, SUCCESS, index)], "it acks only what it has stored"
             return network, raft
         index += 1
-    raise AssertionError("it takes whatever comes")
+    raise AssertionError("the follower's log is unbounded")
 
 
-def test_a_follower_s_log_is_bounded_in_bytes_and_in_entries():
+def test_follower_log_is_bounded_in_bytes_and_entries():
     raft = full(log_bytes=1024)[1]
     assert raft.log.size == 2048
     raft = full(window=10)[1]
     assert raft.log.last_index - raft.log.base_index == raft.settings.waiting_max
 
 
-def test_a_follower_that_is_full_goes_on_when_something_is_committed():
+def test_full_follower_accepts_entries_again_after_a_commit():
     network, raft = full(log_bytes=1024)
     last = raft.log.last_index
     entries = [(2, COMMAND, bytes(64))]
@@ -126,8 +125,8 @@ def test_a_follower_that_is_full_goes_on_when_something_is_committed():
     assert raft.step(message, network.now_ms) and raft.log.last_index == last + 1
 
 
-def test_what_an_honest_leader_has_always_fits():
-    """A follower that knows of no commit, and a leader with as much as it may have."""
+def test_log_of_a_correct_leader_always_fits_a_follower():
+    """Worst case: the leader's log is full, and the follower knows of no commit."""
     network = with_leader(3, Settings(log_bytes=1024, window=1000))
     network.cut = {(2, 1), (3, 1), (1, 3)}
     while network[1].log.size <= 1024 - 16:

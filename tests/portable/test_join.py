@@ -1,4 +1,4 @@
-"""New nodes begin a cluster together (docs/protocol.md, "Joining")."""
+"""Cluster bootstrap by new nodes (docs/protocol.md, "Joining")."""
 
 from raftnow.raft.message import (
     HELLO,
@@ -10,8 +10,8 @@ from raftnow.raft.message import (
 from tests.portable.testbed import QUICK, Testbed
 
 
-def test_a_node_alone_waits_and_says_so():
-    """It cannot know if it is new or has lost its flash, so it takes no part."""
+def test_lone_new_node_waits_and_sends_only_hello():
+    """It cannot tell whether it is new or has lost its flash, so it does not participate."""
     testbed = Testbed(**QUICK)
     testbed.boot(2)
     testbed.run(4000)
@@ -20,7 +20,7 @@ def test_a_node_alone_waits_and_says_so():
     assert {m.state for m in testbed.of(HELLO)} == {NEW}
 
 
-def test_new_nodes_begin_when_they_are_a_majority():
+def test_majority_of_new_nodes_bootstraps_the_cluster():
     testbed = Testbed(5, **QUICK)
     testbed.boot(1, 2)
     testbed.run(2000)
@@ -32,7 +32,7 @@ def test_new_nodes_begin_when_they_are_a_majority():
 
 
 def test_a_majority_waits_a_moment_for_the_other_nodes():
-    """A node that comes after the first election counts as one that has lost its flash."""
+    """A node that starts after the first election is treated as if it had lost its flash."""
     testbed = Testbed(**QUICK)
     testbed.boot(1, 2)
     testbed.run(950)
@@ -41,8 +41,8 @@ def test_a_majority_waits_a_moment_for_the_other_nodes():
     assert testbed.leader() is not None and testbed[1].state == JOINED
 
 
-def test_a_recorded_hello_does_not_count_as_a_new_node():
-    """Replay protection rule. It may be from before the cluster began."""
+def test_replayed_hello_does_not_count_as_a_new_node():
+    """Replay protection rule: the Hello may date from before the cluster was bootstrapped."""
     testbed = Testbed(**QUICK)
     testbed.boot(1)
     testbed.run(200)
@@ -50,8 +50,8 @@ def test_a_recorded_hello_does_not_count_as_a_new_node():
     assert testbed[1].state == NEW
 
 
-def test_hellos_become_rarer():
-    """But the pause does not grow for ever: the number would take 25 KB after a month."""
+def test_hellos_back_off():
+    """The backoff is capped: otherwise its integer would occupy 25 KB after a month."""
     testbed = Testbed(**QUICK)
     testbed.boot(2)
     testbed.run(1000)
@@ -66,10 +66,12 @@ def test_hellos_become_rarer():
     assert testbed[2].driver.joining._tries // 8 < 24, "beyond 30 bits"
 
 
-def test_a_first_node_with_an_unknown_chip_is_let_in_soon():
-    """If the first leader has not heard the HELLO of a node, its chip is 0 in the configuration.
-    The node then looks like another chip with the same id. It must not wait for `remove_ms`, which
-    is ten minutes by default."""
+def test_initial_voter_with_unknown_chip_is_admitted_promptly():
+    """If the first leader missed a node's Hello, the configuration records its chip as 0.
+
+    The node then looks like another chip with the same id. It must not have to wait for
+    `remove_ms`, which is ten minutes by default.
+    """
     testbed = Testbed(3, False, **QUICK)
     testbed.boot(1, 2)
     testbed.run(2500)
@@ -78,7 +80,7 @@ def test_a_first_node_with_an_unknown_chip_is_let_in_soon():
     assert testbed[3].state == JOINED
 
 
-def test_a_new_chip_gets_a_dead_node_s_id_although_leaders_keep_changing():
+def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
     testbed = Testbed(**QUICK)
     testbed.boot(1, 2, 3)
     testbed.run(1500)

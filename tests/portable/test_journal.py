@@ -1,5 +1,4 @@
-"""The journal on each of its storage backends: what was synced is never lost, and a record that a
-power cut has torn is not taken for damage."""
+"""The journal on each backend: synced records survive, and a torn write is not seen as damage."""
 
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
@@ -13,7 +12,7 @@ from tests.portable.network import raises
 
 
 def written(backend):
-    """Write records of all kinds to `backend`; returns where they are."""
+    """Write records of all kinds to `backend`, and return their (begin, end) offsets."""
     journal = Journal(backend.open())
     journal.recover()
     for write in (
@@ -31,7 +30,7 @@ def written(backend):
 
 
 def begun(backend):
-    """The journal of a node that has an identity, and nothing else."""
+    """Return a journal that holds only a node identity."""
     journal = Journal(backend.open())
     journal.recover()
     journal.identity(3, 2, 77)
@@ -52,7 +51,7 @@ def check_complete(found):
     assert found.entries == [(1, NOOP, b""), (3, COMMAND, bytes(COMMAND_MAX))]
 
 
-def test_what_was_synced_is_recovered():
+def test_synced_records_are_recovered():
     for make in BACKENDS:
         backend = make()
         written(backend)
@@ -113,7 +112,7 @@ def test_a_damaged_journal_can_be_reset():
 
 
 def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
-    """Except in its mark: the other bits decide, and the CRC shows that the record is complete."""
+    """A flip in the marker byte is tolerated: its other bits decide, and the CRC still matches."""
     for make in BACKENDS:
         backend = make()
         records = written(backend)
@@ -148,7 +147,7 @@ def test_an_entry_beyond_the_end_is_damage():
         assert "gap" in str(raises(JournalDamaged, recovered, backend))
 
 
-def test_a_journal_that_has_grown_asks_for_a_rewrite():
+def test_growing_journal_requests_compaction():
     """Even if there are only elections and no snapshot."""
     for make in BACKENDS:
         backend = make()
@@ -168,10 +167,10 @@ def test_counters_beyond_30_bits_are_rejected():
     raises(ValueError, journal.epoch, -1)
 
 
-# In a file, which a power cut may leave too short.
+# File-like storage, which a power cut may leave truncated.
 
 
-def test_a_cut_at_every_byte_loses_only_the_torn_record():
+def test_truncation_at_any_byte_loses_only_the_torn_record():
     backend = Memory()
     ends = [end for _, end in written(backend)]
     image = backend.storage.image
@@ -182,7 +181,7 @@ def test_a_cut_at_every_byte_loses_only_the_torn_record():
         assert found.epoch == (1 if whole else 0)
 
 
-def test_a_torn_tail_is_cut_off_and_the_journal_goes_on():
+def test_torn_tail_is_truncated_and_the_journal_stays_writable():
     backend = Memory()
     written(backend)
     torn = MemoryStorage(backend.storage.image[:-3])

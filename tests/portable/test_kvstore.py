@@ -17,9 +17,9 @@ from tests.portable.network import holding, raises
 LOWEST = -0x80000000
 HIGHEST = 0x7FFFFFFF
 NOT_UTF8 = (
-    b"\x80",  # goes on without a beginning
+    b"\x80",  # continuation byte without a lead byte
     b"\xbf\x80",
-    b"\xc3",  # ends too early
+    b"\xc3",  # truncated
     b"\xe2\x82",
     b"\xc3A",
     b"\xc0\x80",  # overlong
@@ -28,20 +28,20 @@ NOT_UTF8 = (
     b"\xf0\x8f\xbf\xbf",
     b"\xed\xa0\x80",  # half a surrogate pair
     b"\xed\xbf\xbf",
-    b"\xf4\x90\x80\x80",  # beyond the last character
+    b"\xf4\x90\x80\x80",  # above U+10FFFF
     b"\xf5\x80\x80\x80",
-    b"\xf9\x80\x80\x80",  # no first byte of any character
+    b"\xf9\x80\x80\x80",  # invalid lead byte
     b"\xff",
 )
 
 
-def test_a_new_one_has_five_keys():
+def test_new_store_has_five_keys():
     store = KeyValueStore()
     assert store.values == {0: 0, 1: 0, 2: 0, 3: 0, 4: 0} and store.keys() == [0, 1, 2, 3, 4]
     assert store.get(5) is None is store.get("lamp")
 
 
-def test_numbers_and_names_hold_integers_and_strings():
+def test_integer_and_string_keys_hold_integers_and_strings():
     for key in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * KEY_MAX_BYTES):
         for value in (0, -1, LOWEST, HIGHEST, 1 << 30, "", "on", "34", "für 10 €", "\U0001f4a1"):
             store = KeyValueStore()
@@ -54,19 +54,19 @@ def test_numbers_and_names_hold_integers_and_strings():
     assert holding({"b": 1, 10: 2, "a": 3, 9: 4, "ab": 5}).keys() == [9, 10, "a", "ab", "b"]
 
 
-def test_whatever_changes_is_told():
+def test_every_change_invokes_the_callback():
     store = KeyValueStore()
-    told = []
-    store.changed = lambda key, value: told.append((key, value))
+    changes = []
+    store.changed = lambda key, value: changes.append((key, value))
     for command in (set_command("lamp", "on"), set_command("lamp", "on"), add_command(2, 2)):
         store.apply(command)
     snapshot_data = store.snapshot()
     for command in (delete_command("lamp"), delete_command("lamp"), set_command("door", 1)):
         store.apply(command)
-    assert told == [("lamp", "on"), (2, 2), ("lamp", None), ("door", 1)]
-    told.clear()
+    assert changes == [("lamp", "on"), (2, 2), ("lamp", None), ("door", 1)]
+    changes.clear()
     store.restore(snapshot_data)
-    assert sorted(told) == [("door", None), ("lamp", "on")]
+    assert sorted(changes) == [("door", None), ("lamp", "on")]
 
 
 def test_add_counts_from_0_and_never_leaves_32_bits():
@@ -80,9 +80,9 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
         assert store.apply(add_command(0, step)) == OVERFLOW and store.get(0) == edge
 
 
-def test_cas_changes_only_what_it_expects():
+def test_cas_succeeds_only_on_the_expected_value():
     store = holding({"owner": 3})
-    # What is applied before it may yet make it match: no reason to reject it early.
+    # An earlier command may still make it match, so `check` must not reject it.
     assert store.check(cas_command("owner", None, 4)) == COMMITTED
     assert store.apply(cas_command("owner", None, 4)) == MISMATCH
     assert store.apply(cas_command("owner", "3", 4)) == MISMATCH, "a string is not an integer"
@@ -92,7 +92,7 @@ def test_cas_changes_only_what_it_expects():
     assert store.values == {} and store.apply(cas_command("owner", None, 5)) == COMMITTED
 
 
-def test_what_does_not_fit_is_rejected_with_a_sentence():
+def test_invalid_key_or_value_raises_a_descriptive_error():
     wrong = (-1, 0x10000, None, b"lamp", True, "", "k" * (KEY_MAX_BYTES + 1), "é" * 17, "2", "007")
     for build in (set_command, add_command, lambda key, value: cas_command(key, None, value)):
         for key in wrong:
@@ -116,7 +116,7 @@ def test_the_longest_command_fits_into_every_frame():
     name, text = "k" * KEY_MAX_BYTES, "v" * STRING_MAX_BYTES
     assert len(set_command(name, text)) <= len(cas_command(name, 1, text)) <= COMMAND_MAX
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
-    # The longest cas of two strings: op, name "k", and two lengths.
+    # The longest cas of two strings, minus the opcode, the key "k", and two length bytes.
     space = COMMAND_MAX - 3 - 2
     assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
     raises(ValueError, cas_command, "k", "e" * (space - 60), "v" * 61)
@@ -140,13 +140,13 @@ def test_a_bad_command_changes_nothing():
         assert store.apply(b"\x04" + command[1:]) == BAD_COMMAND
     bad = [
         b"\x01\xff\x011",  # no key
-        b"\x01\xfe\xff\xff\xff\xff\x011",  # key -1, with which no node could start again
+        b"\x01\xfe\xff\xff\xff\xff\x011",  # key -1, which would prevent any restart
         b"\x01\xfe\x00\x00\x01\x00\x011",  # key 65536
-        b"\x01\x0212\x011",  # a name of digits
-        b"\x01\x00\x011",  # a name of no letters
-        b"\x01\x01k\xfe\x7c\x00\x00\x00",  # a small integer in the form of others
-        b"\x02\x01k\xff",  # add nothing
-        b"\x02\x01k\x011",  # add text
+        b"\x01\x0212\x011",  # a string key of only digits
+        b"\x01\x00\x011",  # an empty string key
+        b"\x01\x01k\xfe\x7c\x00\x00\x00",  # a small integer in the long encoding
+        b"\x02\x01k\xff",  # add without an operand
+        b"\x02\x01k\x011",  # add with a string operand
     ]
     for wrong in NOT_UTF8:
         bad.append(b"\x01" + bytes([len(wrong)]) + wrong + b"\x00")
@@ -156,7 +156,7 @@ def test_a_bad_command_changes_nothing():
     assert store.snapshot() == before
 
 
-def test_there_is_space_for_500_numbers_or_264_names():
+def test_store_fits_500_integer_keys_or_264_string_keys():
     for keys in (range(500), ["name %06d" % n for n in range(264)]):
         store = holding({key: HIGHEST for key in keys})
         before = store.snapshot()
@@ -171,7 +171,7 @@ def test_there_is_space_for_500_numbers_or_264_names():
         assert store.apply(add_command("x", 1)) == COMMITTED
 
 
-def test_snapshot_and_digest_do_not_know_the_order():
+def test_snapshot_and_digest_are_independent_of_insertion_order():
     pairs = [("name%d" % (i * 7 % 50), i) for i in range(50)] + [(i, str(i)) for i in range(9)]
     one, two = KeyValueStore(), holding({"gone": 1})
     for key, value in pairs:
@@ -183,7 +183,7 @@ def test_snapshot_and_digest_do_not_know_the_order():
     assert one.snapshot() == two.snapshot()
     assert one.digest() == two.digest() and 0 <= one.digest() < 1 << 30
     assert holding({}).digest() == 0 and holding({}).snapshot() == b""
-    # Numbers, so that both interpreters have to find the same.
+    # Fixed values, so that both interpreters must agree.
     store = holding({"é": "on", 258: -2})
     assert store.snapshot() == b"\xfe\x02\x01\x00\x00\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
     assert store.digest() == 126321011
@@ -196,7 +196,7 @@ def test_a_bad_snapshot_changes_nothing():
     bad += [
         b"\x01a\xff",  # a key without a value
         b"\xff\x01a",  # a value without a key
-        b"\x01a\x00\x01a\x00",  # twice
+        b"\x01a\x00\x01a\x00",  # duplicate key
         good + b"\x00",
     ]
     for wrong in NOT_UTF8:

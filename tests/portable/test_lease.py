@@ -1,6 +1,6 @@
-"""Leases (thesis 6.4.1; restart vote delay and leader lease rules): one test a rule.
+"""Leases (thesis 6.4.1; restart vote delay and leader lease rules), with one test per rule.
 
-The leader's clock and the followers' are the table's, so every moment is exact to the millisecond.
+All nodes use the Network's clock, so all times are exact to the millisecond.
 """
 
 from raftnow.raft.kvstore import set_command
@@ -30,13 +30,13 @@ LEASE_MS = Settings().lease_ms
 
 
 def at(network, ms):
-    """The leader's clock shows `ms`: does it hold a lease?"""
+    """Set the leader's clock to `ms`, and return whether it holds a lease."""
     network[1].now_ms = ms
     return network[1].has_lease()
 
 
 def heartbeat(network, leader=1):
-    """The leader sends one now; returns the frames, which nobody has heard yet."""
+    """Send a heartbeat now, and return its frames without delivering them."""
     network[leader].heartbeat_at_ms = network.now_ms
     network.tick(0, [leader])
     frames, network.frames[:] = list(network.frames), []
@@ -44,7 +44,7 @@ def heartbeat(network, leader=1):
 
 
 def answers(network, frames, *nodes):
-    """The acks of `nodes` to `frames`, now; the leader has not heard them yet."""
+    """Deliver `frames` to `nodes`, and return their acks without delivering them."""
     for _, dst, frame in frames:
         if dst in nodes:
             network[dst].now_ms = network.now_ms
@@ -53,14 +53,14 @@ def answers(network, frames, *nodes):
     return [ack for ack in acks if ack[2][1] == ACK]
 
 
-def hear(network, frames):
+def deliver(network, frames):
     for _, dst, frame in frames:
         network.deliver(dst, frame)
     network.frames[:] = []
 
 
 def with_leader(n=3, settings=None):
-    """Node 1 leads; by now its last lease is over, and nobody has promised anything."""
+    """Return a network in which node 1 leads, and its lease and all grants have expired."""
     network = Network(n, settings)
     network.elect(1)
     quiet(network)
@@ -69,7 +69,7 @@ def with_leader(n=3, settings=None):
 
 
 def quiet(network):
-    """Nobody sends anything for a long time, and node 1 still leads."""
+    """Let a long time pass without traffic, and keep node 1 the leader."""
     network.wait(LONG_MS)
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
@@ -77,7 +77,7 @@ def quiet(network):
 
 
 def grants(network, node_id, now_ms, term=9, flags=0):
-    """True if node `node_id` would grant a vote at `now_ms` (it does, then)."""
+    """Request a vote from `node_id` at `now_ms`, and return whether it was granted."""
     network[node_id].outbox.drain(lambda m: None, True)
     asked = {"last_index": 99, "last_term": term, "flags": flags}
     network[node_id].step(
@@ -90,11 +90,11 @@ def grants(network, node_id, now_ms, term=9, flags=0):
     return bool(sum(seen))
 
 
-# How long it lasts.
+# Lease duration.
 
 
-def test_a_lease_lasts_the_promise_less_the_drift():
-    """Thesis 6.4.1, and a millisecond for the clocks' steps: it must end before the promise."""
+def test_lease_lasts_for_the_grant_minus_clock_drift():
+    """Thesis 6.4.1, minus 1 ms for clock granularity: the lease must end before the grant."""
     for drift, lease_ms in ((0, 149), (2, 146), (10, 134), (50, 74)):
         assert Settings(drift_percent=drift).lease_ms == lease_ms
     for drift in range(51):
@@ -102,39 +102,38 @@ def test_a_lease_lasts_the_promise_less_the_drift():
         assert settings.lease_ms * 100 <= (settings.lease_grant_ms - 1) * (100 - drift)
 
 
-def test_it_starts_when_the_heartbeat_left_not_when_the_ack_came():
-    """etcd-io/raft #166: the follower may have promised at once."""
+def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
+    """etcd-io/raft #166: the follower's grant may have started immediately."""
     network = with_leader()
     sent_ms = network.now_ms
     frames = heartbeat(network)
     network.now_ms += 20
     acks = answers(network, frames, 2)
     network.now_ms += 80
-    hear(network, acks)
+    deliver(network, acks)
     assert at(network, sent_ms + 100) and at(network, sent_ms + LEASE_MS - 1)
     assert not at(network, sent_ms + LEASE_MS) and not at(network, sent_ms + LONG_MS)
 
 
-def test_it_counts_from_the_oldest_heartbeat_in_the_majority():
-    """Of 5: the leader and two more. The two may have answered different heartbeats."""
+def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
+    """A majority of 5 is the leader and two followers, which may have acked different ones."""
     network = with_leader(5)
     first_ms = network.now_ms
-    hear(network, answers(network, heartbeat(network), 2))
+    deliver(network, answers(network, heartbeat(network), 2))
     assert not network[1].has_lease(), "two of five are no majority"
     network.now_ms += 60
-    hear(network, answers(network, heartbeat(network), 3))
+    deliver(network, answers(network, heartbeat(network), 3))
     assert at(network, first_ms + LEASE_MS - 1) and not at(network, first_ms + LEASE_MS)
     network.now_ms = first_ms + 100
-    hear(network, answers(network, heartbeat(network), 4))
+    deliver(network, answers(network, heartbeat(network), 4))
     assert at(network, first_ms + 60 + LEASE_MS - 1) and not at(network, first_ms + 60 + LEASE_MS)
 
 
-# Who gives it.
+# Lease grants.
 
 
-def test_only_acks_that_promise_count():
-    """Leader lease rule: an ack without that flag comes from a node that cannot keep such a long
-    promise."""
+def test_only_acks_with_a_lease_grant_count():
+    """Leader lease rule: a node omits the flag if it cannot honour a grant of that length."""
     network = with_leader()
     heartbeat(network)
     seq = network[1].append_seq
@@ -143,9 +142,11 @@ def test_only_acks_that_promise_count():
     assert network[1].followers[name(2)].acked_seq == ack.acked_seq and not network[1].has_lease()
 
 
-def test_a_promise_longer_than_it_keeps_is_not_given():
-    """After a reboot a node is silent for its own longest promise only (restart vote delay and
-    leader lease rules)."""
+def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
+    """After a restart, a node withholds its vote only for its own longest grant.
+
+    See the restart vote delay and leader lease rules.
+    """
     network = with_leader()
     short = Settings(election_min_ms=100, heartbeat_ms=50)
     network.members[2] = Member(2, network.voters, network.members[2].durable, short)
@@ -155,13 +156,13 @@ def test_a_promise_longer_than_it_keeps_is_not_given():
     acks = answers(network, frames, 2)
     assert not network.read(acks[0][2]).flags & LEASE_GRANTED
     assert network[2].lease_granted_until_ms <= network.now_ms
-    hear(network, acks)
+    deliver(network, acks)
     assert not network[1].has_lease()
-    hear(network, answers(network, frames, 3))
+    deliver(network, answers(network, frames, 3))
     assert network[1].has_lease()
 
 
-def test_an_answer_to_an_old_term_promises_nothing():
+def test_response_to_a_stale_term_grants_no_lease():
     network = with_leader()
     frames = heartbeat(network)
     network[2].become_follower(network[1].term + 1, NOBODY)
@@ -171,21 +172,20 @@ def test_an_answer_to_an_old_term_promises_nothing():
     assert network[2].lease_granted_until_ms < network.now_ms
 
 
-# What ends it.
+# Lease revocation.
 
 
-def test_it_is_void_from_before_timeout_now():
-    """Leader lease rule; etcd-io/raft #99: the successor campaigns at once, whatever was
-    promised."""
+def test_lease_is_revoked_before_timeout_now_is_sent():
+    """Leader lease rule; etcd-io/raft #99: the target campaigns regardless of lease grants."""
     network = with_leader()
-    hear(network, answers(network, heartbeat(network), 2, 3))
+    deliver(network, answers(network, heartbeat(network), 2, 3))
     assert network[1].has_lease()
     network[1].transfer(3)
     assert not network[1].has_lease() and not network.frames
 
 
-def test_it_stays_void_for_the_rest_of_the_term_when_the_transfer_is_given_up():
-    """The TimeoutNow may still be on its way, and counts in this term."""
+def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
+    """The TimeoutNow may still be in flight, and is valid for the whole term."""
     network = with_leader()
     network.cut = {(1, 3), (3, 1)}
     network[1].transfer(3)
@@ -193,47 +193,49 @@ def test_it_stays_void_for_the_rest_of_the_term_when_the_transfer_is_given_up():
     assert network[1].transfer_to == NOBODY and network[1].role == LEADER
     for _ in range(5):
         network.now_ms += 50
-        hear(network, answers(network, heartbeat(network), 2))
+        deliver(network, answers(network, heartbeat(network), 2))
         assert not network[1].has_lease()
     network.cut = set()
     for follower in network[1].followers.values():
         follower.last_contact_ms = 0
     network.tick(50, [1])
     network.elect(1)
-    hear(network, answers(network, heartbeat(network), 2))
+    deliver(network, answers(network, heartbeat(network), 2))
     assert network[1].has_lease(), "a new term"
 
 
-def test_it_is_void_when_the_members_change_until_later_heartbeats_are_answered():
-    """Leader lease rule: earlier answers say nothing about the new majority."""
+def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
+    """Leader lease rule: earlier acks prove nothing about the new majority."""
     network = with_leader(4)
     before = heartbeat(network)
-    hear(network, answers(network, before, 2, 3))
+    deliver(network, answers(network, before, 2, 3))
     assert network[1].has_lease()
     late = answers(network, before, 4)
     change_role(network[1], 4, REMOVED)
     assert not network[1].has_lease()
-    hear(network, late)
+    deliver(network, late)
     assert not network[1].has_lease()
     after = heartbeat(network)
-    hear(network, answers(network, after, 2))
+    deliver(network, answers(network, after, 2))
     assert network[1].has_lease(), "two of three"
 
 
 def test_a_leader_that_is_being_removed_does_not_count_itself():
-    """Thesis 4.2.2: node 2 alone has promised, of the three voters that there are from now on."""
+    """Thesis 4.2.2: of the three remaining voters, only node 2 has granted a lease."""
     network = with_leader(4)
     change_role(network[1], 1, REMOVED)
-    hear(network, answers(network, heartbeat(network), 2))
+    deliver(network, answers(network, heartbeat(network), 2))
     assert network[1].role == LEADER and not network[1].has_lease()
 
 
-# The promise.
+# Withholding votes during a grant.
 
 
-def test_a_promise_holds_from_when_the_heartbeat_came():
-    """Thesis 4.2.3, 6.4.1: no vote and no pre-vote, not even the term counts. A follower may forget
-    whom it follows, but not what it promised."""
+def test_lease_grant_starts_when_heartbeat_is_received():
+    """Thesis 4.2.3, 6.4.1: the follower grants no vote or pre-vote, and ignores the term.
+
+    The grant holds even if the follower no longer has a leader.
+    """
     for flags, follows in ((0, 1), (PRE_VOTE, 1), (0, NOBODY)):
         network = with_leader()
         answers(network, heartbeat(network), 2)
@@ -248,9 +250,8 @@ def test_a_promise_holds_from_when_the_heartbeat_came():
 # After a reboot.
 
 
-def test_a_rebooted_voter_is_silent_for_the_longest_promise():
-    """Restart vote delay rule: it forgot what it promised. No vote, no pre-vote, no vote for a
-    successor."""
+def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
+    """Restart vote delay rule: grants are not durable. Covers pre-votes and transfers too."""
     for flags in (0, PRE_VOTE, TRANSFER):
         network = with_leader()
         answers(network, heartbeat(network), 2)
@@ -261,13 +262,13 @@ def test_a_rebooted_voter_is_silent_for_the_longest_promise():
         assert grants(network, 2, boot_ms + LEASE_GRANT_MS, 9, flags)
 
 
-def test_a_rebooted_voter_does_not_take_over_either():
-    """Restart vote delay rule: 'does not vote for itself, transfer votes included'."""
+def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
+    """Restart vote delay rule: it does not vote for itself, even in a leadership transfer."""
     network = with_leader()
     network.crash(2)
     boot_ms = network.now_ms
-    hear(network, answers(network, heartbeat(network), 2))
-    assert network[1].has_lease(), "but it may promise again at once"
+    deliver(network, answers(network, heartbeat(network), 2))
+    assert network[1].has_lease(), "but it may grant a lease immediately"
     take_over = make_message(TIMEOUT_NOW, 1, 1, dst=2)
     network[2].step(take_over, boot_ms + LEASE_GRANT_MS - 1)
     assert network[2].role == FOLLOWER and network[2].term == 1
@@ -275,7 +276,7 @@ def test_a_rebooted_voter_does_not_take_over_either():
     assert network[2].role != FOLLOWER and network[2].term == 2
 
 
-# Reads by it.
+# Lease reads.
 
 
 def read(network, node_id, level=LEASE):
@@ -294,18 +295,18 @@ def written():
     return network
 
 
-def test_a_read_by_lease_is_answered_without_a_round_trip():
+def test_lease_read_needs_no_round_trip():
     """Thesis 6.4.1."""
     network = written()
-    hear(network, answers(network, heartbeat(network), 2))
+    deliver(network, answers(network, heartbeat(network), 2))
     assert read(network, 1) == [(COMMITTED, 5)]
     assert network[1].outbox.waiting == 0
     assert read(network, 1, LINEARIZABLE) == [], "which does not trust clocks"
 
 
-def test_a_follower_asks_the_leader_for_what_its_lease_allows():
+def test_follower_lease_read_needs_no_extra_heartbeat():
     network = written()
-    hear(network, answers(network, heartbeat(network), 2))
+    deliver(network, answers(network, heartbeat(network), 2))
     network.wait(10)
     answered = read(network, 3)
     network.flush(3)

@@ -18,7 +18,7 @@ LEADS, FOLLOWS, CAMPAIGNS, ALONE = [pattern for _, pattern in PATTERNS]
 
 
 class FakeRaft:
-    """What the LED shows of a `raft.core.Raft`."""
+    """The parts of `raft.core.Raft` that the LED displays."""
 
     def __init__(self, role=FOLLOWER, leader=2, standing=VOTER):
         self.id = 1
@@ -28,14 +28,14 @@ class FakeRaft:
 
 
 class Joined:
-    """What the LED needs of a `firmware.membership.join.Joining`."""
+    """The part of `firmware.membership.join.Joining` that the LED uses."""
 
     def is_participating(self):
         return True
 
 
 def flashes(pattern, begin_ms=0):
-    """(number of flashes, milliseconds that the LED is on) in one period."""
+    """Return (number of flashes, milliseconds that the LED is on) for one period."""
     is_lit = [is_on(pattern, begin_ms + ms) for ms in range(_PERIOD_MS)]
     begins = [is_lit[ms] and not is_lit[ms - 1] for ms in range(_PERIOD_MS)]
     return sum(begins), sum(is_lit)

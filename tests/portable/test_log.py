@@ -1,4 +1,4 @@
-"""The log: indexes from 1, terms that never fall, up-to-date as §5.4.1 says."""
+"""The Raft log: indexes start at 1, terms never decrease, and up-to-date is as in §5.4.1."""
 
 from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND
@@ -11,19 +11,19 @@ def log_of(*terms):
     return log
 
 
-def test_before_the_first_entry_there_is_term_0():
+def test_index_0_has_term_0():
     log = log_of()
     assert (log.last_index, log.last_term, log.term_at(0), log.term_at(1)) == (0, 0, 0, None)
 
 
-def test_up_to_date_is_the_later_last_term_then_the_longer_log():
+def test_up_to_date_compares_last_term_then_length():
     log = log_of(1, 1, 2)
     assert log.is_up_to_date(3, 2) and log.is_up_to_date(4, 2) and log.is_up_to_date(1, 3)
     assert not log.is_up_to_date(2, 2)
     assert not log.is_up_to_date(99, 1), "longer, but of an older term"
 
 
-def test_where_two_logs_may_still_agree():
+def test_find_conflict_by_term_returns_last_index_that_may_match():
     log = log_of(1, 1, 2, 2, 5, 5)
     assert log.find_conflict_by_term(6, 5) == 6
     assert log.find_conflict_by_term(6, 4) == 4
@@ -31,7 +31,7 @@ def test_where_two_logs_may_still_agree():
     assert log.find_conflict_by_term(3, 0) == 0
 
 
-def test_a_truncation_moves_back_what_is_durable():
+def test_truncation_lowers_the_durable_index():
     log = log_of(1, 1, 2, 2)
     log.saved()
     log.truncate(3)

@@ -1,5 +1,7 @@
-"""Members, voters and learners (thesis 4; Ongaro 2015; quorum counting and node identity rules):
-one test a rule."""
+"""Membership changes, voters and learners, with one test per rule.
+
+Sources: thesis 4; Ongaro 2015; the quorum counting and node identity rules.
+"""
 
 from raftnow.raft import member_timers, membership
 from raftnow.raft.core import Busy
@@ -33,8 +35,8 @@ def roles(network, node_id):
     return [(m[0], m[2]) for m in network[node_id].configuration.members]
 
 
-def test_the_first_entry_of_a_cluster_is_its_first_configuration():
-    """A node that joins later knows nothing but the log. It tells the chips that were heard."""
+def test_first_log_entry_is_the_initial_configuration():
+    """A node that joins later has only the log. The entry records the chip ids seen so far."""
     network = Network()
     for node_id in network.voters:
         network[node_id].configuration = Configuration([(m, 1, VOTER, 0) for m in network.voters])
@@ -48,7 +50,7 @@ def test_the_first_entry_of_a_cluster_is_its_first_configuration():
     assert network.entries(2)[1][:2] == (2, NOOP), "only the first one"
 
 
-def test_it_counts_from_when_it_is_appended():
+def test_configuration_takes_effect_when_appended():
     """Thesis 4.1: 'a server always uses the latest configuration in its log', committed or not."""
     network = with_leader()
     network.join(1, 4)
@@ -70,8 +72,8 @@ def test_it_counts_from_when_it_is_appended():
     assert network[1].commit_index == network[1].log.last_index
 
 
-def test_it_is_taken_back_with_its_entry():
-    """Thesis 4.1: a server falls back to the configuration before when the entry is deleted."""
+def test_configuration_is_reverted_when_its_entry_is_truncated():
+    """Thesis 4.1: the server falls back to the previous configuration in its log."""
     network = with_leader(5)
     network.isolate(1, 2)
     change_role(network[1], 5, REMOVED)
@@ -88,12 +90,15 @@ def test_it_is_taken_back_with_its_entry():
         ), node_id
 
 
-# One at a time.
+# Single-server changes.
 
 
 def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones():
-    """The script of raft-dev 2015: 1 of {1 2 3 4} begins to remove 4 and nobody hears it; 2 leads
-    and removes 3; then 1 must not lead with 1, 2 or 3 alone."""
+    """The scenario from raft-dev, 2015.
+
+    Leader 1 of {1 2 3 4} starts to remove 4, but replicates that to no one. Then 2 is elected and
+    removes 3. Nodes 1 and 3 must not be able to elect a leader.
+    """
     network = with_leader(4)
     network.isolate(1)
     change_role(network[1], 4, REMOVED)
@@ -102,7 +107,7 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
     network.elect(2)
     network.change_role(2, 3, REMOVED)
     assert network[2].commit_index == network[2].configuration_index
-    network.isolate(1, 3)  # a majority of what 1 believes in
+    network.isolate(1, 3)  # a majority of node 1's configuration
     network.tick(LONG_MS, [1])
     for _ in range(30):
         network.tick(50, [1, 3])
@@ -112,7 +117,7 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
 
 
 def test_one_change_at_a_time():
-    """Thesis 4.1: the next begins only when the one before is committed."""
+    """Thesis 4.1: the next change starts only when the previous one is committed."""
     network = with_leader(5)
     index = change_role(network[1], 5, REMOVED)
     raises(ChangePending, change_role, network[1], 4, REMOVED)
@@ -123,8 +128,8 @@ def test_one_change_at_a_time():
     change_role(network[1], 4, REMOVED)
 
 
-def test_no_change_while_leadership_is_handed_over():
-    """Its successor could not catch up with a log that grows (thesis 3.10)."""
+def test_no_change_or_proposal_during_leadership_transfer():
+    """The target could not catch up with a growing log (thesis 3.10)."""
     network = with_leader()
     network[1].transfer(3)
     raises(ChangePending, change_role, network[1], 2, LEARNER)
@@ -132,8 +137,7 @@ def test_no_change_while_leadership_is_handed_over():
 
 
 def test_two_voters_at_once_are_rejected():
-    """Thesis 4.1: only then have any two majorities a member in common. To put another node into
-    a voter's place is two: one goes, one comes."""
+    """Thesis 4.1: old and new majorities must overlap. Replacing a voter is two changes."""
     network = with_leader()
     last = network[1].log.last_index
     error = raises(ValueError, change, network[1], 3, 2, VOTER, 33)
@@ -141,7 +145,7 @@ def test_two_voters_at_once_are_rejected():
     change(network[1], 3, 2, LEARNER, 33)
 
 
-def test_a_change_that_leaves_no_majority_that_is_heard_is_rejected():
+def test_change_that_leaves_no_reachable_majority_is_rejected():
     """It would never be committed, and neither would later entries."""
     network = with_leader()
     network.isolate(2)
@@ -150,23 +154,25 @@ def test_a_change_that_leaves_no_majority_that_is_heard_is_rejected():
     assert "reachable" in str(raises(ValueError, change_role, network[1], 3, REMOVED))
     assert network[1].role == LEADER and network[1].configuration_index == 1
     network.change_role(1, 2, REMOVED)
-    assert roles(network, 3)[1] == (2, REMOVED), "the one that is silent may go"
+    assert roles(network, 3)[1] == (2, REMOVED), "the unreachable voter may be removed"
 
 
-def test_a_node_that_never_answered_this_leader_is_not_heard():
-    """Voters may have elected a leader, and not hear it now."""
+def test_node_that_never_acked_this_leader_counts_as_unreachable():
+    """The voters that elected a leader may have become unreachable since."""
     network = with_leader()
     network.win_election(2, 3)
-    network[2].commit_index = network[2].log.last_index  # as if it had heard acks, and then
+    network[2].commit_index = network[2].log.last_index  # as if it had received acks
     for who in network[2].followers:
         assert network[2].is_recently_active(who) and network[2].followers[who].acked_seq == 0
     raises(ValueError, change_role, network[2], 1, LEARNER)
 
 
-def test_an_ack_that_waited_shows_nothing_of_now():
-    """Found by fuzz, seed 10387 (liveness): node 3 dies, its last ack lies in the receive buffer
-    of a leader that stands still for long. If that counts as heard when it is read, the leader
-    believes that 3 is there, and takes a voter away: the two that are left need 3."""
+def test_delayed_ack_does_not_count_as_recent_contact():
+    """Found by the fuzzer, seed 10387 (liveness).
+
+    Node 3 dies while its last ack is queued at a stalled leader. If the ack counted as contact when
+    it is read, the leader would demote another voter, leaving a quorum that needs node 3.
+    """
     network = with_leader(3)
     network.run_heartbeats(1)
     network.now_ms += 50
@@ -185,7 +191,7 @@ def test_an_ack_that_waited_shows_nothing_of_now():
     raises(ValueError, change_role, network[1], 2, LEARNER)
 
 
-def test_an_admin_request_that_cannot_be_or_changes_nothing_is_rejected():
+def test_invalid_or_redundant_role_change_is_rejected():
     network = with_leader()
     for member, role in ((9, VOTER), (9, REMOVED), (2, VOTER)):
         assert "node %d" % member in str(raises(ValueError, change_role, network[1], member, role))
@@ -213,9 +219,12 @@ def test_learners_never_count_for_a_commit():
     assert network[1].commit_index == index
 
 
-def test_a_learner_gives_its_vote_for_it_may_be_a_voter_without_knowing():
-    """raft-rs #57, etcd #10998; quorum counting rule: a node answers every request. Node 2
-    has the entry that makes 4 a voter; 4 does not, and without its vote nobody leads."""
+def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
+    """raft-rs #57, etcd #10998; quorum counting rule: a node answers every request.
+
+    Node 2 has the entry that promotes node 4. Node 4 lacks it, but its vote is needed for a
+    majority.
+    """
     network = with_leader()
     network.join(1, 4)
     network.isolate(4)
@@ -227,8 +236,8 @@ def test_a_learner_gives_its_vote_for_it_may_be_a_voter_without_knowing():
     assert network[4].vote == name(2) and network[4].configuration.voters[-1] == name(4)
 
 
-def test_a_learner_whose_log_ends_where_the_candidate_s_does_is_silent():
-    """Nobody can have made it a voter, and many learners' votes would fill the channel."""
+def test_learner_with_the_same_log_as_the_candidate_does_not_vote():
+    """It cannot have been promoted, and votes from many learners would congest the channel."""
     network = with_leader()
     network.join(1, 4)
     network.isolate(1)
@@ -240,11 +249,11 @@ def test_a_learner_whose_log_ends_where_the_candidate_s_does_is_silent():
 # Removal.
 
 
-def test_a_leader_whose_removal_is_committed_steps_down_and_hands_over():
+def test_removed_leader_transfers_leadership_once_removal_is_committed():
     """Thesis 4.2.2, and 3.10: the others need not wait for an election timeout."""
     network = with_leader(3)
     network.cut = {(1, 2)}
-    network.write(1, set_command(0, 1))  # node 3 has most
+    network.write(1, set_command(0, 1))  # node 3 now has the longer log
     network.cut = {(2, 1)}
     index = change_role(network[1], 1, REMOVED)
     network.flush(1)
@@ -257,9 +266,8 @@ def test_a_leader_whose_removal_is_committed_steps_down_and_hands_over():
     assert not network[1].followers
 
 
-def test_a_removed_leader_repeats_that_its_successor_is_to_take_over():
-    """The TimeoutNow is one frame, and may be lost. If nobody takes over in time, the leader
-    goes."""
+def test_removed_leader_retries_timeout_now():
+    """A TimeoutNow may be lost. If the transfer times out, the leader steps down anyway."""
     for lost, takes_over in ((2, True), (99, False)):
         network = with_leader(3)
         change_role(network[1], 1, REMOVED)
@@ -277,8 +285,8 @@ def test_a_removed_leader_repeats_that_its_successor_is_to_take_over():
         assert (LEADER in (network[2].role, network[3].role)) == takes_over
 
 
-def test_a_candidate_that_is_no_voter_does_not_count_itself():
-    """Thesis 4.2.2: it may stand until its removal is committed, as the only one that has it."""
+def test_non_voter_candidate_does_not_count_itself():
+    """Thesis 4.2.2: it may campaign until its removal is committed, as others may lack it."""
     network = with_leader(3)
     network.isolate(3)
     network.cut |= {(2, 1)}
@@ -292,7 +300,7 @@ def test_a_candidate_that_is_no_voter_does_not_count_itself():
     network[1].election_at_ms = network.now_ms = network.now_ms + LONG_MS
     network.tick(0, [1])
     network.settle()
-    assert network[1].role != LEADER, "itself and node 2 are one voter of two"
+    assert network[1].role != LEADER, "it has only one of two votes, that of node 2"
     network.cut = set()
     network.elect(1)
     assert network[1].commit_index > network[1].configuration_index and network[1].role == FOLLOWER
@@ -311,11 +319,11 @@ def test_a_node_whose_removal_is_committed_does_not_campaign():
         assert network[3].role == FOLLOWER and network[3].term == 1 and not network.frames
 
 
-# Who has a say.
+# Non-members and incarnations.
 
 
-def test_the_answers_of_others_have_no_say_and_neither_has_their_term():
-    """Quorum counting rule: a removed node must not depose a leader. It is asked who it is."""
+def test_responses_and_terms_of_non_members_are_ignored():
+    """Quorum counting rule: a removed node must not depose a leader. It is an unknown peer."""
     network = with_leader()
     network.change_role(1, 3, REMOVED)
     for kind in (ACK, VOTE, SNAPSHOT_ACK):
@@ -358,14 +366,13 @@ def test_two_incarnations_of_one_id_do_not_share_a_vote():
     assert answers == [(1, 1, GRANTED)] * 2
 
 
-# What a leader does by itself.
+# Automatic promotion and replacement.
 
 QUICK = Settings(promote_ms=500, remove_ms=2000, planned_voters=5)
 
 
-def test_a_learner_becomes_a_voter_when_that_makes_their_number_odd():
-    """docs/protocol.md, growth: 2 -> 3 with one that was caught up for `promote_ms`, and not
-    sooner."""
+def test_learner_is_promoted_to_make_the_voter_count_odd():
+    """From 2 to 3 voters, once the learner has been caught up for `promote_ms`."""
     network = with_leader(2, QUICK)
     network.join(1, 3)
     caught_up_ms = network[1].followers[name(3)].caught_up_ms
@@ -377,8 +384,8 @@ def test_a_learner_becomes_a_voter_when_that_makes_their_number_odd():
     assert network[3].configuration.members == network[1].configuration.members
 
 
-def test_from_an_odd_number_only_when_two_are_ready():
-    """An even number survives no more losses than the odd one before it: 3 -> 5 in two changes."""
+def test_odd_voter_count_grows_only_when_two_learners_are_ready():
+    """Four voters tolerate no more failures than three, so 3 -> 5 is done in two changes."""
     network = with_leader(3, QUICK)
     network.join(1, 4)
     network.run_heartbeats(1, 12)
@@ -412,26 +419,27 @@ def test_a_learner_that_lags_is_not_promoted():
     assert name(3) in network[1].configuration.learners
 
 
-def test_a_learner_is_caught_up_only_while_it_is_heard():
-    """docs/protocol.md: 'after 60 s caught up'. `caught_up_ms` is reset by nothing but a SUCCESS
-    that lags: a learner that was there for a moment and then switched off is promoted with its
-    first ack, or gap report, after that time."""
+def test_learner_counts_as_caught_up_only_while_reachable():
+    """A learner must be caught up continuously for `promote_ms`.
+
+    If only a lagging ack reset `caught_up_ms`, a learner that was briefly online and then switched
+    off would be promoted on its first ack after that time.
+    """
     network = with_leader(2, Settings(promote_ms=2000))
     network.join(1, 3)
     network.isolate(3)
     network.run_heartbeats(1, 60)
     network.cut = set()
     network.run_heartbeats(1, 2)
-    assert name(3) in network[1].configuration.learners, "a voter at once"
+    assert name(3) in network[1].configuration.learners, "it was promoted immediately"
 
 
-def test_a_voter_that_is_silent_for_long_makes_space_for_one_that_stands_by():
-    """docs/protocol.md, growth: first the silent voter is removed, then a learner becomes a
-    voter."""
+def test_long_silent_voter_is_replaced_by_a_standby_learner():
+    """The silent voter is removed first, and then the learner is promoted."""
     network = with_leader(3, QUICK)
     network.isolate(3)
     network.run_heartbeats(1, 50)
-    assert roles(network, 1)[2] == (3, VOTER), "it keeps its seat if nobody stands by"
+    assert roles(network, 1)[2] == (3, VOTER), "it stays a voter while there is no standby"
     network.cut = set()
     network.join(1, 4)
     network.isolate(3)
@@ -444,7 +452,7 @@ def test_a_voter_that_is_silent_for_long_makes_space_for_one_that_stands_by():
 
 
 def rotate_leadership(network, ids, duration_ms, restart=False):
-    """The nodes `ids` lead in turn, for 2 s each. Returns the last leader."""
+    """Rotate leadership among `ids` every 2 s, and return the last leader."""
     leader = [node_id for node_id in ids if network[node_id].role == LEADER][0]
     for _ in range(duration_ms // 2000):
         network.run_heartbeats(leader, 39)
@@ -457,7 +465,7 @@ def rotate_leadership(network, ids, duration_ms, restart=False):
     return leader
 
 
-SLOW = Settings(promote_ms=5000, remove_ms=10_000)  # both longer than any leader's term of office
+SLOW = Settings(promote_ms=5000, remove_ms=10_000)  # both longer than any one leadership
 
 
 def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting():
@@ -471,8 +479,11 @@ def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting(
 
 
 def nearly_replaced():
-    """A cluster whose leader has reported that voter 3 is silent for longer than `remove_ms`, and
-    whose learner 4 will be ready in less than a second."""
+    """Return a network that is about to replace voter 3 with learner 4.
+
+    The leader has reported 3 as silent for longer than `remove_ms`, and 4 will be ready in less
+    than a second.
+    """
     network = with_leader(3, SLOW)
     network.isolate(3)
     network.run_heartbeats(1, SLOW.remove_ms // 50)
@@ -483,7 +494,7 @@ def nearly_replaced():
 
 
 def test_a_voter_that_answers_the_new_leader_is_not_replaced():
-    """Its timer starts again, so a short silence after that answer is harmless."""
+    """Its silence timer restarts, so a short silence after that ack is harmless."""
     network = nearly_replaced()
     network.cut = {(1, 3), (3, 1)}
     network[1].transfer(2)

@@ -19,14 +19,14 @@ def commit_metadata(network, leader, numbers):
     network.replicate(leader)
 
 
-def test_all_nodes_share_what_the_leader_says():
+def test_committed_metadata_reaches_all_nodes():
     network = with_leader()
     commit_metadata(network, 1, FIRST)
     assert metadata_of(network) == [FIRST] * 3
 
 
-def test_what_a_leader_without_a_majority_says_is_not_decided():
-    """It leads on until it notices, and its log holds what the next leader deletes."""
+def test_metadata_of_a_minority_leader_never_takes_effect():
+    """The old leader appends the entry, but the next leader overwrites it."""
     network = with_leader()
     commit_metadata(network, 1, FIRST)
     network.isolate(1)
@@ -39,7 +39,7 @@ def test_what_a_leader_without_a_majority_says_is_not_decided():
     assert metadata_of(network) == [FIRST] * 3
 
 
-def test_nobody_changes_numbers_that_are_about_to_change():
+def test_metadata_proposal_is_rejected_while_another_is_pending():
     network = with_leader()
     network[1].propose_metadata(FIRST)
     raises(Busy, network[1].propose_metadata, SECOND)
@@ -49,7 +49,7 @@ def test_nobody_changes_numbers_that_are_about_to_change():
     assert metadata_of(network) == [SECOND] * 3
 
 
-def test_a_node_that_catches_up_does_not_take_old_numbers_for_those_of_now():
+def test_lagging_node_does_not_treat_old_metadata_as_current():
     network = with_leader()
     commit_metadata(network, 1, FIRST)
     network.isolate(3)
@@ -64,8 +64,8 @@ def test_a_node_that_catches_up_does_not_take_old_numbers_for_those_of_now():
     assert metadata_of(network) == [SECOND] * 3 and network[3].is_current()
 
 
-def test_a_node_that_starts_anew_does_not_go_back_to_what_its_snapshot_says():
-    """The log behind it says more, which is not known to be committed yet."""
+def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
+    """The log after the snapshot has newer metadata that is not yet known to be committed."""
     network = with_leader(settings=Settings(snapshot_entries=4, keep_entries=0))
     commit_metadata(network, 1, FIRST)
     while not network[3].snapshot.index:

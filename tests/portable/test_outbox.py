@@ -1,5 +1,4 @@
-"""Frames that the core wants to send: if there is no space for one more, the last one is
-dropped."""
+"""The outbox of the Raft core: on overflow, a new message replaces the last one."""
 
 from raftnow.raft import outbox
 from raftnow.raft.message import ACK, EVERYONE, VOTE
@@ -7,13 +6,13 @@ from raftnow.raft.outbox import CAPACITY, Outbox
 
 
 def sent(box):
-    """Pass on what waits; its destinations."""
+    """Drain `box`, and return the destinations of its messages."""
     found = []
     box.drain(lambda message: found.append(message.dst), True)
     return found
 
 
-def test_what_makes_space_for_one_more_is_counted():
+def test_overflow_replaces_the_last_message_and_is_counted():
     box = Outbox()
     for dst in range(CAPACITY + 3):
         box.add(ACK, dst, 1)
@@ -23,7 +22,7 @@ def test_what_makes_space_for_one_more_is_counted():
     assert sent(box) == [EVERYONE] and box.dropped == 3
 
 
-def test_without_memory_for_one_more_the_node_goes_on():
+def test_memory_error_replaces_the_last_message():
     box = Outbox()
     box.add(ACK, 1, 1)
 
@@ -34,7 +33,7 @@ def test_without_memory_for_one_more_the_node_goes_on():
     try:
         box.add(VOTE, 2, 1).flags = 1
         assert (sent(box), box.dropped) == ([2], 1)
-        box.add(VOTE, 3, 1)  # takes the one that has left
+        box.add(VOTE, 3, 1)  # reuses the drained message
         assert sent(box) == [3]
     finally:
         outbox.Message = usual

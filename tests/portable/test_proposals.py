@@ -24,8 +24,8 @@ CLIENT_ID = 0xE1
 CLIENT = client_name(CLIENT_ID, 7, 1)
 
 
-def ask(network, node_id, command, fence=b""):
-    """Propose at `node_id`; returns the list of answers (code, index, term), filled in later."""
+def propose(network, node_id, command, fence=b""):
+    """Propose at `node_id`, and return a list that later receives (code, index, term)."""
     answers = []
     network.members[node_id].proposals.propose(
         command, lambda *answer: answers.append(answer), fence
@@ -35,25 +35,25 @@ def ask(network, node_id, command, fence=b""):
 
 
 def with_leader(n=3, settings=None):
-    """Node 1 leads, and every node has its session open."""
+    """Return a network in which node 1 leads and every node has an open session."""
     network = Network(n, settings)
     network.elect(1)
     for node_id in network.voters:
-        answers = ask(network, node_id, add_command(4, 1))
+        answers = propose(network, node_id, add_command(4, 1))
         network.run_heartbeats(1, 6)
         assert [a[0] for a in answers] == [COMMITTED], (node_id, answers)
     return network
 
 
 def last_of(network, node_id):
-    """(index, term) of the last entry of node `node_id`'s log."""
+    """Return (index, term) of the last log entry of `node_id`."""
     return network[node_id].log.last_index, network[node_id].log.last_term
 
 
-def test_any_node_is_asked():
+def test_any_node_accepts_proposals():
     network = with_leader()
     for node_id in (1, 3):
-        answers = ask(network, node_id, set_command(2, 30 + node_id))
+        answers = propose(network, node_id, set_command(2, 30 + node_id))
         network.settle()
         network.replicate(1)
         assert answers == [(COMMITTED,) + last_of(network, 1)]
@@ -65,7 +65,7 @@ def test_fence_affects_only_its_own_command():
     holds, fails = metadata_fence(0, 0), metadata_fence(0, 1)
     fences = b"", fails, fails, holds, b"", fails
     for node_id in (1, 3):
-        answers = [ask(network, node_id, add_command(node_id, 1), fence) for fence in fences]
+        answers = [propose(network, node_id, add_command(node_id, 1), fence) for fence in fences]
         network.run_heartbeats(1, 20)
         expected = [FENCED if fence == fails else COMMITTED for fence in fences]
         assert [one[0][0] for one in answers] == expected
@@ -73,29 +73,29 @@ def test_fence_affects_only_its_own_command():
 
 
 def test_fence_counts_towards_the_size_of_a_command():
-    answers = ask(with_leader(), 1, bytes(COMMAND_MAX), metadata_fence(0, 0))
+    answers = propose(with_leader(), 1, bytes(COMMAND_MAX), metadata_fence(0, 0))
     assert answers == [(BAD_COMMAND, 0, 0)]
 
 
 def test_the_first_command_of_a_node_opens_its_session():
     network = Network()
     network.elect(1)
-    answers = ask(network, 3, set_command(2, 34))
+    answers = propose(network, 3, set_command(2, 34))
     network.run_heartbeats(1, 6)
     assert answers == [(COMMITTED, 3, 1)]
     kinds = [entry[1] for entry in network.entries(1)]
     assert kinds[1:] == [OPEN_SESSION, SESSION_COMMAND]
-    answers = ask(network, 3, set_command(2, 35))
+    answers = propose(network, 3, set_command(2, 35))
     network.run_heartbeats(1)
     assert answers == [(COMMITTED, 4, 1)]
 
 
-def test_a_command_gets_its_number_in_a_session_that_is_applied():
-    """Before that, another log may open another node's session at the same index."""
+def test_command_is_numbered_only_once_its_session_is_applied():
+    """Until then, another leader may open another node's session at the same index."""
     network = Network()
     network.elect(1)
     network.frames.clear()
-    answers = ask(network, 1, set_command(2, 34))
+    answers = propose(network, 1, set_command(2, 34))
     network.tick(network[1].settings.heartbeat_ms, [1])
     kinds = [entry[1] for entry in network.entries(1)]
     assert kinds[1:] == [OPEN_SESSION] and network[1].commit_index == 1
@@ -105,17 +105,17 @@ def test_a_command_gets_its_number_in_a_session_that_is_applied():
 
 
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
-    """The log that counts ends before the old leader's session, or opens another one there."""
+    """The new leader's log ends before the session's index, or opens another session there."""
     for is_busy in (False, True):
         network = Network()
         network.elect(1)
         network.isolate(1)
         network[1].propose(set_command(1, 7))
-        answers = ask(network, 1, add_command(0, 1))
+        answers = propose(network, 1, add_command(0, 1))
         assert network[1].log.entry(3)[1] == OPEN_SESSION
         network.elect(2)
         if is_busy:
-            ask(network, 2, add_command(0, 1))
+            propose(network, 2, add_command(0, 1))
             network.settle()
             network.replicate(2)
             assert network[2].sessions.ids() == [3]
@@ -127,13 +127,13 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
         ] * 3
 
 
-def test_a_command_is_put_into_no_session_of_another_node():
-    """Its node leads again before it knows that another log has replaced its own."""
+def test_command_never_uses_the_session_of_another_node():
+    """The proposer is re-elected before it notices that its opening entry was replaced."""
     network = Network(5)
     network.elect(1)
     network.isolate(1)
     network[1].propose(set_command(1, 7))
-    answers = ask(network, 1, add_command(0, 1))
+    answers = propose(network, 1, add_command(0, 1))
     network.win_election(2)
     network.isolate(1, 2)
     assert network[2].propose(client_name(2, 1, 1), OPEN_SESSION) == 3
@@ -145,26 +145,29 @@ def test_a_command_is_put_into_no_session_of_another_node():
     assert [a[0] for a in answers] == [COMMITTED] and network[3].state_machine.values[0] == 1
 
 
-def test_no_leader_is_a_no():
+def test_proposal_without_a_leader_is_rejected():
     network = Network()
-    answers = ask(network, 2, set_command(0, 1))
+    answers = propose(network, 2, set_command(0, 1))
     assert answers == []
     network[2].election_at_ms = 1 << 29
     network.tick(network[2].settings.proposal_ms, [2])
     assert answers == [(NO_LEADER, 0, 0)] and network[2].log.last_index == 0
 
 
-def test_a_proposal_goes_to_one_leader_after_the_other_and_is_applied_once():
-    """Raft thesis 6.3; CockroachDB #10602. The first leader has replicated it, and dies before it
-    has told anybody that it is committed. The next one knows what is in its log."""
+def test_proposal_is_retried_across_leaders_and_applied_once():
+    """Thesis 6.3; CockroachDB #10602.
+
+    The first leader replicates the entry, and dies before announcing its commit. The next leader
+    finds the command in its log.
+    """
     network = with_leader()
-    answers = ask(network, 2, add_command(0, 1))
+    answers = propose(network, 2, add_command(0, 1))
     network.deliver(1, network.frames.pop(0)[2])
     network.tick(0, [1])
     appends = [f for f in network.frames if f[1] == 3]
     network.frames.clear()
     for _, dst, frame in appends:
-        network.deliver(dst, frame)  # node 3 has it, and nobody hears node 3
+        network.deliver(dst, frame)  # node 3 appends it, but its ack is lost
     network.frames.clear()
     network.isolate(1)
     network.elect(3)
@@ -175,9 +178,9 @@ def test_a_proposal_goes_to_one_leader_after_the_other_and_is_applied_once():
     assert network[2].state_machine.values[0] == network[3].state_machine.values[0] == 1
 
 
-def test_a_snapshot_that_takes_the_entry_s_place_brings_its_result():
+def test_result_is_delivered_by_a_snapshot_that_covers_the_entry():
     network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
-    answers = ask(network, 3, add_command(0, 1))
+    answers = propose(network, 3, add_command(0, 1))
     network.deliver(1, network.frames.pop(0)[2])
     network.frames.clear()
     network.isolate(3)
@@ -193,11 +196,11 @@ def test_a_snapshot_that_takes_the_entry_s_place_brings_its_result():
 def test_too_many_at_once_is_busy():
     network = with_leader()
     network.cut = {(2, 1)}
-    answers = [ask(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
+    answers = [propose(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
     assert answers[-1] == [(BUSY, 0, 0)] and answers[0] == []
 
 
-# A client's own session.
+# Client sessions.
 
 
 def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
@@ -207,15 +210,14 @@ def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
 
 
 def results(network, node_id):
-    """What `node_id` and the others have told the client since the last call: (request, code,
-    index)."""
+    """Return the (request, code, index) of each Result that was sent since the last call."""
     network.flush(node_id)
-    make_message, network.told = network.told, []
-    return make_message
+    sent, network.sent_results = network.sent_results, []
+    return sent
 
 
 def opened(network, node_id=1):
-    """The id of the client's session, opened through node `node_id`."""
+    """Open a client session through `node_id`, and return its id."""
     proposals = network.members[node_id].proposals
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     network.run_heartbeats(1, 6)
@@ -225,7 +227,7 @@ def opened(network, node_id=1):
     return index
 
 
-def test_a_client_hears_taken_then_committed_and_a_repeat_changes_nothing():
+def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     network = with_leader()
     session = opened(network)
     proposals = network.members[1].proposals
@@ -241,7 +243,7 @@ def test_a_client_hears_taken_then_committed_and_a_repeat_changes_nothing():
     assert network[1].log.last_index == last + 1
 
 
-def test_a_command_of_a_session_that_made_space_is_rejected_never_applied():
+def test_command_of_an_evicted_session_is_rejected_and_never_applied():
     network = with_leader()
     session = opened(network)
     for number in range(SESSIONS_MAX):
@@ -266,20 +268,20 @@ def test_two_copies_in_the_log_are_applied_once():
     assert network[1].state_machine.values[0] == network[2].state_machine.values[0] == 1
 
 
-# Several at once.
+# Batching.
 
 
 def frames_of(network, kind):
     return [frame for _, _, frame in network.frames if frame[1] == kind]
 
 
-def test_what_waits_for_a_frame_under_way_goes_out_in_one():
+def test_commands_are_batched_while_a_forward_is_in_flight():
     network = with_leader()
-    first = ask(network, 2, set_command(0, 1))
+    first = propose(network, 2, set_command(0, 1))
     held = list(network.frames)
     assert len(frames_of(network, FORWARD)) == 1
     network.frames[:] = []
-    others = [ask(network, 2, set_command(1, value)) for value in range(5)]
+    others = [propose(network, 2, set_command(1, value)) for value in range(5)]
     assert network.frames == [], "the first one may arrive still"
     network.frames[:] = held
     network.run_heartbeats(1, 6)
@@ -287,13 +289,13 @@ def test_what_waits_for_a_frame_under_way_goes_out_in_one():
     assert (network[1].state_machine.get(0), network[1].state_machine.get(1)) == (1, 4)
 
 
-def test_commands_that_share_an_entry_are_taken_one_by_one():
-    """A wrong command is rejected alone, under its own number. Copies of the entry do no harm."""
+def test_batched_commands_get_individual_results():
+    """A failing command does not affect the others, and duplicates of the entry are harmless."""
     network = with_leader()
-    ask(network, 2, set_command(0, 1))
+    propose(network, 2, set_command(0, 1))
     network.frames[:] = []
     answers = [
-        ask(network, 2, command) for command in (set_command(1, 1), add_command(0, 0x7FFFFFFF))
+        propose(network, 2, command) for command in (set_command(1, 1), add_command(0, 0x7FFFFFFF))
     ]
     network.now_ms += LONG_MS // 5
     network.flush(2)
@@ -306,8 +308,8 @@ def test_commands_that_share_an_entry_are_taken_one_by_one():
     assert network[1].state_machine.get(0) == network[1].state_machine.get(1) == 1
 
 
-def test_what_is_new_is_taken_beside_what_is_applied_already():
-    """The leader knows more than the node that asks, which sends all again that it waits for."""
+def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
+    """The proposer resends all pending commands, including those that the leader has applied."""
     network = with_leader()
     own = network.members[2].proposals
     session, sequence = own._session, own._sequence + 1
@@ -326,14 +328,14 @@ def test_what_is_new_is_taken_beside_what_is_applied_already():
             1,
             2,
         )
-    assert ends[0] < ends[1] == ends[2], "what is all applied stays out of the log"
+    assert ends[0] < ends[1] == ends[2], "a fully applied batch is not appended again"
 
 
-# Sessions that made space.
+# Session eviction.
 
 
 def close(network, session):
-    """The leader's log closes `session`: others open theirs."""
+    """Evict `session` by opening enough other sessions."""
     for number in range(SESSIONS_MAX):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
         network[1].heartbeat_at_ms = network.now_ms
@@ -343,12 +345,11 @@ def close(network, session):
     assert session not in network[1].sessions.ids()
 
 
-def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_space():
-    """The same for a node's own app: on that 'certain' no the node gives the command a number in
-    a new session."""
+def test_own_command_is_not_applied_twice_after_session_eviction():
+    """The node must not treat NO_SESSION as "never applied" and retry in a new session."""
     network = Network(3, Settings(snapshot_entries=8, keep_entries=0))
     network.elect(1)
-    answers = ask(network, 2, add_command(0, 1))
+    answers = propose(network, 2, add_command(0, 1))
     for _ in range(40):
         if network.members[2].proposals._sequence:
             break
@@ -381,12 +382,14 @@ def test_a_command_of_one_s_own_is_not_applied_twice_when_its_session_makes_spac
     assert network[1].state_machine.values[0] == 1, "applied twice, answered %s" % answers
 
 
-# Load.
+# Overload.
 
 
-def test_an_opening_or_a_command_that_fits_into_no_append_entries_is_rejected():
-    """A FORWARD carries more than an AppendEntries has space for: a leader that took it would never
-    come to the end of its log in `replication.broadcast`."""
+def test_forward_too_large_for_an_append_entries_is_rejected():
+    """A Forward can carry more data than an AppendEntries.
+
+    If the leader appended it, `replication.broadcast` would never reach the end of the log.
+    """
     network = with_leader()
     session = opened(network)
     before = network[1].log.last_index
@@ -402,12 +405,11 @@ def test_an_opening_or_a_command_that_fits_into_no_append_entries_is_rejected():
     assert answers == [BAD_COMMAND]
 
 
-def test_copies_of_what_is_not_taken_grow_rare():
-    """If each node repeated each command every 100 ms, that would fill the channel, and nobody
-    could answer."""
+def test_unanswered_forwards_back_off_exponentially():
+    """Retrying every command every 100 ms would congest the channel and crowd out the results."""
     network = with_leader()
     network.cut = {(1, 2)}
-    ask(network, 2, add_command(0, 1))
+    propose(network, 2, add_command(0, 1))
     sent = []
     for passed in range(0, 2000, 50):
         network.flush(2)

@@ -1,4 +1,4 @@
-"""Linearizable reads (§8; thesis 6.4): what is read is never older than the question."""
+"""Linearizable reads (§8; thesis 6.4): a read sees every write that finished before it began."""
 
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
@@ -15,8 +15,8 @@ from raftnow.raft.reads import CAPACITY, RESEND_MS
 from tests.portable.network import make_message, with_leader
 
 
-def ask(network, node_id):
-    """Read at `node_id`; returns the list of (code, first value then), filled in later."""
+def start_read(network, node_id):
+    """Start a read at `node_id`, and return a list that later receives (code, value of key 0)."""
     answers = []
 
     def done(code):
@@ -33,9 +33,9 @@ def written():
     return network
 
 
-def test_at_the_leader_after_a_majority_has_answered():
+def test_leader_read_completes_after_a_majority_acks():
     network = written()
-    answers = ask(network, 1)
+    answers = start_read(network, 1)
     assert answers == []
     network.tick(network[1].settings.slot_ms, [1])
     assert answers == []
@@ -43,8 +43,8 @@ def test_at_the_leader_after_a_majority_has_answered():
     assert answers == [(COMMITTED, 5)]
 
 
-def test_many_at_once_share_a_heartbeat():
-    """Found by fuzz, seed 99: each recorded question that an attacker sent cost the leader one."""
+def test_concurrent_reads_share_a_heartbeat():
+    """Found by the fuzzer, seed 99: each replayed Read cost the leader a heartbeat."""
     network = written()
     slot_ms = network[1].settings.slot_ms
     network.tick(slot_ms, [1])
@@ -59,12 +59,12 @@ def test_many_at_once_share_a_heartbeat():
     assert answers == [COMMITTED] * 6
 
 
-def test_while_the_channel_is_used_up_a_leader_s_read_waits_for_the_next_heartbeat():
+def test_throttled_leader_read_waits_for_the_next_heartbeat():
     network = written()
     network.tick(network[1].settings.heartbeat_ms, [1])
     network.settle()
     network[1].throttle(network.now_ms + 1000)
-    answers = ask(network, 1)
+    answers = start_read(network, 1)
     sent = network[1].append_seq
     network.tick(network[1].settings.heartbeat_ms - 1, [1])
     assert network[1].append_seq == sent and answers == []
@@ -73,10 +73,10 @@ def test_while_the_channel_is_used_up_a_leader_s_read_waits_for_the_next_heartbe
     assert answers == [(COMMITTED, 5)]
 
 
-def test_while_the_channel_is_used_up_a_follower_does_not_ask():
+def test_throttled_follower_delays_its_read_request():
     network = written()
     network[3].throttle(network.now_ms + 20)
-    answers = ask(network, 3)
+    answers = start_read(network, 3)
     network.tick(19, [3])
     assert network.frames == [] and answers == []
     network.tick(1, [3])
@@ -86,13 +86,13 @@ def test_while_the_channel_is_used_up_a_follower_does_not_ask():
     assert answers == [(COMMITTED, 5)]
 
 
-def test_many_late_reads_are_repeated_as_often_as_one():
-    """At the slowest rate, repeats filled the channel, and the leader had no space to answer."""
+def test_overdue_reads_share_one_retry_rate():
+    """At the lowest data rate, retries used to congest the channel and crowd out the answers."""
     network = written()
     heard = []
     network.members[1].reads.on_read = heard.append
     for _ in range(CAPACITY):
-        ask(network, 3)
+        start_read(network, 3)
     for ms in range(0, 1200, 10):
         if ms == 200:
             assert len(heard) == 2 * CAPACITY, "each is repeated soon: it may have been lost"
@@ -101,17 +101,17 @@ def test_many_late_reads_are_repeated_as_often_as_one():
     assert len(heard) <= 2 * CAPACITY + 1000 // RESEND_MS
 
 
-def test_a_lone_voter_says_nothing_for_a_read():
+def test_single_voter_reads_without_sending():
     network = with_leader(1)
     network.write(1, set_command(0, 5))
     said = network.members[1].codec.seq
-    assert ask(network, 1) == [(COMMITTED, 5)]
+    assert start_read(network, 1) == [(COMMITTED, 5)]
     network.tick(0, [1])
     assert network.members[1].codec.seq == said
 
 
-def test_what_a_lone_voter_has_committed_and_told_nobody_is_waited_for():
-    """Fuzz 300225: a learner was answered without the newest entry, which a client knew already."""
+def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent():
+    """Fuzz seed 300225: a learner's read missed a write that a client had seen committed."""
     network = with_leader(1)
     network.write(1, set_command(0, 5))
     member = network.members[1]
@@ -125,7 +125,7 @@ def test_what_a_lone_voter_has_committed_and_told_nobody_is_waited_for():
     assert answers == [(COMMITTED, 6)]
 
 
-def test_old_acks_confirm_nothing():
+def test_stale_acks_do_not_confirm_a_read():
     """etcd #20418: acks of heartbeats sent before the read came in, duplicated and delayed."""
     network = written()
     network.tick(50, [1])
@@ -134,19 +134,22 @@ def test_old_acks_confirm_nothing():
     old = [f for f in network.frames if f[1] == 1 and f[2][1] == ACK]
     network.frames.clear()
     assert len(old) == 2
-    answers = ask(network, 1)
+    answers = start_read(network, 1)
     for _, dst, frame in old + old:
         network.deliver(dst, frame)
     assert answers == []
-    network.tick(50, [1])  # nobody hears this heartbeat
+    network.tick(50, [1])  # this heartbeat is never delivered
     for _, dst, frame in old:
         network.deliver(dst, frame)
     assert answers == []
 
 
-def test_what_the_leader_has_sent_counts_not_what_it_knows_to_be_committed():
-    """Read index rule: nodes 4 and 5 hold the entry, and may have told somebody; their acks were
-    lost, and only 2 and 3, which lack it, confirm that the leader leads."""
+def test_read_waits_for_the_sent_index_not_the_commit_index():
+    """Read index rule: followers may know of a commit before the leader does.
+
+    Nodes 4 and 5 hold the entry and may have exposed it, but their acks were lost. Only 2 and 3,
+    which lack it, confirm the leadership.
+    """
     network = with_leader(5)
     network.write(1, set_command(0, 5))
     network.cut = {(1, 2), (1, 3), (4, 1), (5, 1)}
@@ -155,7 +158,7 @@ def test_what_the_leader_has_sent_counts_not_what_it_knows_to_be_committed():
     network.settle()
     assert network[1].commit_index == 2 and network[4].log.last_index == 3
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
-    answers = ask(network, 1)
+    answers = start_read(network, 1)
     network.tick(50, [1])
     for _, dst, frame in [network.frames.pop(0) for _ in range(len(network.frames))]:
         network.deliver(dst, frame)
@@ -167,10 +170,10 @@ def test_what_the_leader_has_sent_counts_not_what_it_knows_to_be_committed():
     assert answers == [(COMMITTED, 7)]
 
 
-def test_an_index_of_an_older_term_that_came_to_nothing_is_not_waited_for():
-    """The old leader had sent entries that another log has replaced, by fewer ones."""
+def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
+    """The new leader's shorter log has replaced the entries that the old leader had sent."""
     network = written()
-    answers = ask(network, 3)
+    answers = start_read(network, 3)
     network.frames.clear()
     index = network[1].log.last_index + 9
     message = make_message(READ_INDEX, 1, 1, dst_epoch=1, dst=3, request=1, index=index)
@@ -182,13 +185,13 @@ def test_an_index_of_an_older_term_that_came_to_nothing_is_not_waited_for():
     assert answers == [(COMMITTED, 5)] and network[3].applied_index < index
 
 
-def test_learners_confirm_no_read_and_keep_no_leader_in_office():
-    """Thesis 4.2.1, 6.2 and 6.4: they may be many, and none of them hinders another leader."""
+def test_learners_count_neither_for_reads_nor_for_check_quorum():
+    """Thesis 4.2.1, 6.2 and 6.4: no number of learners can prevent another election."""
     network = written()
     for node_id in (4, 5):
         network.join(1, node_id)
     network.isolate(1, 4, 5)
-    answers = ask(network, 1)
+    answers = start_read(network, 1)
     heard_ms = network.now_ms
     while (
         network[1].role == LEADER and network.now_ms < heard_ms + 2 * network[1].settings.quorum_ms
@@ -197,9 +200,9 @@ def test_learners_confirm_no_read_and_keep_no_leader_in_office():
     assert answers in ([], [(NO_LEADER, 5)]) and network[1].role == FOLLOWER
 
 
-def test_an_answer_of_an_earlier_boot_or_read_or_for_a_namesake_is_none():
+def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
     network = written()
-    answers = ask(network, 3)
+    answers = start_read(network, 3)
     network.frames.clear()
     for incarnation, epoch, request in ((1, 0, 1), (1, 1, 2), (2, 1, 1)):
         message = make_message(READ_INDEX, 1, dst_epoch=epoch, dst=3, request=request, index=1)
@@ -211,14 +214,14 @@ def test_an_answer_of_an_earlier_boot_or_read_or_for_a_namesake_is_none():
 def test_too_many_at_once_is_busy():
     network = written()
     network.cut = {(3, 1)}
-    answers = [ask(network, 3) for _ in range(CAPACITY + 1)]
+    answers = [start_read(network, 3) for _ in range(CAPACITY + 1)]
     assert answers[-1] == [(BUSY, 5)] and answers[0] == []
 
 
-def test_a_repeated_question_takes_no_space():
+def test_duplicate_read_request_takes_no_queue_slot():
     network = written()
     network.cut = {(3, 1)}
     asked = []
     for _ in range(CAPACITY + 3):
         network.members[3].reads.begin(asked.append, LINEARIZABLE, (0xE1, 7, 1, 99))
-    assert asked == [] and ask(network, 3) == []
+    assert asked == [] and start_read(network, 3) == []

@@ -1,4 +1,4 @@
-"""A cluster is recovered without its majority, and then the lost nodes return."""
+"""Disaster recovery after the loss of a majority, and the later return of the lost nodes."""
 
 from raftnow.firmware import metadata
 from raftnow.firmware.config import Config
@@ -15,7 +15,7 @@ from tests.portable.testbed import QUICK, Testbed
 
 
 class Generations(Testbed):
-    """Nodes of several generations. If one must rejoin, it restarts, as on the chip."""
+    """A testbed with nodes of several generations. MustRejoin restarts a node, as on a board."""
 
     def __init__(self, n):
         super().__init__(n, **QUICK)
@@ -36,7 +36,7 @@ class Generations(Testbed):
                     self.leaders.add(leadership)
 
     def recover(self, number, generation):
-        """What `raftnow cluster recover` does with the node that continues."""
+        """Do what `raftnow cluster recover` does to the surviving node."""
         node = self.nodes[number]
         node.off()
         values = {"id": number, "cluster": "demo", "secret": "30" * 16, "generation": generation}
@@ -50,7 +50,7 @@ class Generations(Testbed):
 
 
 def majority_gone():
-    """Five nodes, of which three seem to be lost. Returns (testbed, lost nodes, the others)."""
+    """Switch off three of five nodes, and return (testbed, lost nodes, surviving nodes)."""
     testbed = Generations(5)
     testbed.boot(1, 2, 3, 4, 5)
     testbed.run(1500)
@@ -127,8 +127,8 @@ def test_lost_nodes_that_return_become_learners():
     assert len(set(testbed.values().values())) == 1
 
 
-def test_lost_nodes_give_up_what_they_wrote_meanwhile():
-    """They went on as a cluster while they could not reach the others."""
+def test_lost_nodes_discard_their_divergent_writes():
+    """They kept running as a cluster while they were partitioned from the others."""
     testbed = recovered()
     testbed.cut = {(a, b) for a in range(1, 6) for b in range(1, 6) if (a < 4) != (b < 4)}
     testbed.boot(1, 2, 3)
@@ -158,22 +158,22 @@ def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
 
 
 def recording():
-    """(a healthy cluster of the first generation, all frames of a second generation)."""
+    """Return (a healthy first-generation cluster, all frames of a second generation)."""
     testbed = recovered()
-    said = [f for _, f in testbed.frames if f[2:4] == testbed.frames[-1][1][2:4]]
+    frames = [f for _, f in testbed.frames if f[2:4] == testbed.frames[-1][1][2:4]]
     healthy = Generations(3)
     healthy.boot(1, 2, 3)
     healthy.run(1500)
     healthy.write(7)
-    return healthy, said
+    return healthy, frames
 
 
-def test_a_recording_of_a_later_generation_does_no_harm():
-    testbed, said = recording()
-    assert any(f[1] == HELLO for f in said)
+def test_replay_of_a_later_generation_does_no_harm():
+    testbed, frames = recording()
+    assert any(f[1] == HELLO for f in frames)
     leaders = set(testbed.leaders)
     for _ in range(3):
-        for frame in said:
+        for frame in frames:
             for node in testbed.nodes.values():
                 node.radio.inbox.append(frame)
             testbed.run(5)
@@ -181,8 +181,8 @@ def test_a_recording_of_a_later_generation_does_no_harm():
     testbed.write(8)
 
 
-def test_a_recording_of_a_later_generation_delays_one_election():
-    testbed, said = recording()
+def test_replay_of_a_later_generation_delays_only_one_election():
+    testbed, frames = recording()
     leader = testbed.leader().number
     rest = [n for n in (1, 2, 3) if n != leader]
     for least_ms, most_ms in ((1000, 2500), (0, 1000)):
@@ -191,7 +191,7 @@ def test_a_recording_of_a_later_generation_delays_one_election():
         since_ms = testbed.now_ms
         while not testbed.leaders:
             for number in rest:
-                testbed[number].radio.inbox.append(said[-1])
+                testbed[number].radio.inbox.append(frames[-1])
             testbed.run(5)
             assert testbed.now_ms - since_ms < most_ms
         assert testbed.now_ms - since_ms >= least_ms

@@ -1,4 +1,4 @@
-"""Log replication (§5.3) and the commit rule (§5.4.2): one test a rule."""
+"""Log replication (§5.3) and the commit rule (§5.4.2), with one test per rule."""
 
 from raftnow.raft.core import Busy, NotLeader
 from raftnow.raft.kvstore import set_command
@@ -22,7 +22,7 @@ def values(network, node_id):
     return [network[node_id].state_machine.get(key) for key in range(5)]
 
 
-def test_a_write_reaches_everybody():
+def test_write_is_applied_on_all_nodes():
     network = Network(5)
     network.elect(3)
     index = network.write(3, set_command(2, 34))
@@ -37,7 +37,7 @@ def test_only_the_leader_appends():
     raises(NotLeader, network[2].propose, set_command(0, 1))
 
 
-def test_the_leader_counts_itself_when_its_own_write_is_done():
+def test_leader_counts_itself_only_once_entry_is_durable():
     network = with_leader(5)
     raft = network[1]
     raft.propose(set_command(0, 1))
@@ -46,7 +46,7 @@ def test_the_leader_counts_itself_when_its_own_write_is_done():
         raft.followers[name(peer)].match_index = 2 if peer == 2 else 0
     raft.followers[name(3)].match_index = 2
     advance_commit(raft)
-    assert raft.commit_index == 1, "two followers and an own entry that is not durable: no majority"
+    assert raft.commit_index == 1, "two followers are no majority until the leader has persisted"
     raft.saved()
     assert raft.commit_index == 2
 
@@ -59,7 +59,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     assert network[1].commit_index == 1, "two of five are no majority"
     network.cut = set()
     network.crash(1)
-    # Leads again in term 2, with the old entry, and copies only that one to a majority.
+    # Node 1 is re-elected in term 2, and replicates only the old entry to a majority.
     raft = network[1]
     raft.become_candidate()
     raft.become_leader()
@@ -75,7 +75,7 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
     assert raft.commit_index == 3
 
 
-def test_an_uncommitted_tail_is_replaced_whole():
+def test_conflicting_uncommitted_suffix_is_replaced_entirely():
     """§5.3, Figure 7; mofa #1150: a shorter batch over a longer old tail."""
     network = with_leader(5)
     network.isolate(1)
@@ -92,7 +92,7 @@ def test_an_uncommitted_tail_is_replaced_whole():
     assert values(network, 1) == [0, 5, 0, 0, 0]
 
 
-def test_a_conflict_skips_a_whole_term_in_each_round_trip():
+def test_log_backtracking_skips_one_term_per_round_trip():
     """§5.3, last paragraph; databend #3914."""
     network = with_leader()
     network.cut = {(1, 2), (1, 3)}
@@ -112,7 +112,7 @@ def test_a_conflict_skips_a_whole_term_in_each_round_trip():
     assert frames <= 14, "heartbeats and one retransmission, not one frame for each of 60 entries"
 
 
-def test_a_delayed_append_deletes_nothing():
+def test_delayed_append_entries_does_not_truncate_the_log():
     """§5.3: only a conflict deletes; akka-raft #66, hashicorp/raft #113."""
     network = with_leader()
     network[1].propose(set_command(0, 1))
@@ -125,8 +125,8 @@ def test_a_delayed_append_deletes_nothing():
     assert network.entries(2) == before and len(before) == 3
 
 
-def test_an_ack_names_the_end_of_its_own_frame():
-    """CCF #6016: not the follower's whole, maybe divergent, log."""
+def test_ack_reports_the_match_index_not_the_last_log_index():
+    """CCF #6016: the rest of the follower's log may diverge from the leader's."""
     network = with_leader()
     follower = network[2]
     for value in (66, 67):
@@ -144,7 +144,7 @@ def test_an_ack_names_the_end_of_its_own_frame():
     assert answers == [(SUCCESS | LEASE_GRANTED, 1)]
 
 
-def test_commit_goes_only_as_far_as_the_frame_proves():
+def test_follower_commits_only_up_to_the_matched_index():
     """§5.3, Figure 2 rule 5; atomix #265: a high commit index over a divergent tail."""
     network = with_leader()
     follower = network[2]
@@ -171,7 +171,7 @@ def test_acks_of_another_term_do_not_count():
     assert all(f.match_index == 0 for f in network[1].followers.values())
 
 
-def test_a_window_of_uncommitted_entries_is_the_limit():
+def test_leader_is_busy_when_the_window_of_uncommitted_entries_is_full():
     network = with_leader()
     network.cut = {(1, 2), (1, 3)}
     for i in range(network[1].settings.window):
@@ -180,7 +180,7 @@ def test_a_window_of_uncommitted_entries_is_the_limit():
     assert network[1].role == LEADER
 
 
-def test_the_new_leader_s_no_op_commits_what_came_before():
+def test_no_op_of_new_leader_commits_earlier_entries():
     """§5.4.2, §8."""
     network = with_leader()
     network.cut = {(2, 1), (3, 1)}
@@ -194,7 +194,7 @@ def test_the_new_leader_s_no_op_commits_what_came_before():
     assert values(network, 2)[4] == values(network, 3)[4] == 44
 
 
-def test_who_has_no_term_or_index_left_does_not_stand():
+def test_node_with_exhausted_term_or_index_does_not_campaign():
     network = Network(1)
     raft = network[1]
     raft.term = COUNTER_LIMIT - 1
@@ -208,7 +208,7 @@ def test_who_has_no_term_or_index_left_does_not_stand():
     assert (raft.role, raft.term) == (FOLLOWER, 5)
 
 
-def test_the_last_index_is_not_given_away_twice():
+def test_leader_appends_nothing_beyond_the_index_limit():
     network = Network(1)
     raft = network[1]
     raft.log.restart(COUNTER_LIMIT - 2, 0)
@@ -221,8 +221,8 @@ def test_the_last_index_is_not_given_away_twice():
     assert not may_change(raft)
 
 
-def test_a_rejection_that_comes_behind_later_acks_is_old_news():
-    """CCF #5927, #6000, #6016: what was acknowledged is durable there."""
+def test_stale_rejection_does_not_lower_the_match_index():
+    """CCF #5927, #6000, #6016: acknowledged entries are durable on the follower."""
     network = with_leader()
     raft = network[1]
     network.write(1, set_command(0, 1))

@@ -1,4 +1,4 @@
-"""The storage on raw flash: power cuts, sectors that fail, and wear."""
+"""Journal storage on raw flash: power cuts, failing sectors, and wear."""
 
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
@@ -25,7 +25,7 @@ def opened(chip):
 
 
 def begun():
-    """A chip, and the journal on it of a node that has an identity, and nothing else."""
+    """Return (flash chip, journal), where the journal holds only a node identity."""
     chip = flash()
     journal, _ = opened(chip)
     journal.identity(3, 2, 77)
@@ -33,7 +33,7 @@ def begun():
 
 
 def fill(journal, terms, every=0):
-    """Write these terms. After `every` so many, rewrite the journal and have a quiet moment."""
+    """Write `terms`. After each multiple of `every`, compact and run a background erase."""
     for term in terms:
         journal.hard_state(term, 1)
         journal.sync()
@@ -43,7 +43,7 @@ def fill(journal, terms, every=0):
 
 
 def filled(end):
-    """A chip, and the journal on it with the terms up to `end`."""
+    """Return (flash chip, journal), with the terms from 1 to `end` - 1 written."""
     chip = flash()
     journal, _ = opened(chip)
     fill(journal, range(1, end))
@@ -69,8 +69,8 @@ def test_after_a_torn_record_the_next_sector_is_used():
     fill(journal, range(4, 6))
     assert journal.storage._newest != first
     assert opened(chip)[1].term == 5
-    # The header of the new sector names the last record before. So the journal notices if that is
-    # missing, even while the new sector has no record.
+    # The new sector's header references the preceding record, so the journal detects the loss of
+    # that record even while the new sector is empty.
     last = journal.storage._newest * SECTOR + 32
     chip.image[last : last + 42] = ERASED[:42]
     assert opened(chip)[1].term == 3
@@ -130,7 +130,7 @@ def test_a_lost_header_is_damage_not_an_empty_journal():
     assert "header" in str(raises(JournalDamaged, opened, chip))
 
 
-def test_sectors_wear_alike_and_are_counted():
+def test_wear_is_levelled_and_counted():
     chip, journal = begun()
     for term in range(1, 5000):
         journal.hard_state(term, 1)
@@ -147,17 +147,17 @@ def test_sectors_wear_alike_and_are_counted():
     again = RingStorage(chip)
     again.find()
     assert sum(again._erases) == storage.erases
-    # Erases ahead at the first start do not count for the rate.
+    # The initial erases at first boot do not count towards the wear rate.
     owed = storage.erases_incurred()
     assert storage.erases - 8 <= owed <= storage.erases
     assert storage.years(3600) == 100_000 * 8 * 3600 // owed // 31_536_000
 
 
-def test_the_storage_asks_for_a_rest_before_a_write_has_to_wait():
+def test_storage_requests_background_erase_before_a_write_would_block():
     chip, journal = begun()
     waits = 0
     for term in range(1, 2000):
-        rests = journal.storage.needs_erase()
+        needed_erase = journal.storage.needs_erase()
         before = journal.storage.forced
         journal.hard_state(term, 1)
         journal.sync()
@@ -165,7 +165,7 @@ def test_the_storage_asks_for_a_rest_before_a_write_has_to_wait():
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
         if journal.storage.forced > before:
             waits += 1
-            assert rests, "the storage did not ask for a rest"
+            assert needed_erase, "the storage did not request a background erase"
     assert waits > 3
     assert opened(chip)[1].term == 1999
 
@@ -250,7 +250,7 @@ class Stuck(MemoryFlash):
         self.image[self.at] |= 1
 
 
-def test_a_node_starts_again_after_a_write_to_a_worn_bit():
+def test_journal_recovers_after_a_write_to_a_stuck_bit():
     flash()
     chip = Stuck(8, Rng(1), IMAGE)
     journal, _ = opened(chip)
@@ -271,7 +271,7 @@ def test_a_node_starts_again_after_a_write_to_a_worn_bit():
             fill(journal, [term + 1])
 
 
-class Stubborn(MemoryFlash):
+class FailingErase(MemoryFlash):
     """The first `rejections` erases report success, but leave one bit programmed."""
 
     rejections = 0
@@ -286,7 +286,7 @@ class Stubborn(MemoryFlash):
 
 def test_a_failed_erase_is_noticed():
     flash()
-    chip = Stubborn(8, Rng(1), IMAGE)
+    chip = FailingErase(8, Rng(1), IMAGE)
     chip.rejections = 2
     journal, _ = opened(chip)
     assert journal.storage.bad == 2
@@ -295,7 +295,7 @@ def test_a_failed_erase_is_noticed():
 
 
 class HalfErasing(MemoryFlash):
-    """The power goes during an erase: only the first bytes of the sector are left."""
+    """Flash that loses power during an erase, leaving the first bytes of the sector intact."""
 
     def ioctl(self, op, arg):
         if op != 6 or not self.cut_at:
@@ -336,7 +336,7 @@ def test_a_missing_page_is_damage_not_a_torn_record():
 
 
 def test_missing_marks_are_completed_at_the_next_start():
-    """`complete` and `closed`: without them, a sector that is lost later would not be missed."""
+    """Without the `complete` and `closed` marks, the later loss of a sector would go unnoticed."""
     chip, journal = begun()
     fill(journal, range(1, 10))
     older = journal.storage._newest
@@ -351,11 +351,11 @@ def test_missing_marks_are_completed_at_the_next_start():
         assert chip.image[address] == 0, (sector, at)
 
 
-def test_an_incomplete_state_is_removed_from_its_newest_sector_on():
-    """So a power cut meanwhile leaves no sector without the ones before it."""
+def test_incomplete_rewrite_is_erased_newest_sector_first():
+    """A power cut during the cleanup thus leaves no sector without its predecessors."""
     chip, journal = begun()
     fill(journal, range(1, 10))
-    journal.storage.finish = lambda: None  # the power goes before the new state is complete
+    journal.storage.finish = lambda: None  # power is lost before the rewrite is complete
     log = Log()
     log.restart(1, 1)
     journal.rewrite(10, 1, Snapshot(1, 1, bytes(6000)), log)
@@ -382,8 +382,8 @@ def test_erase_counts_survive_a_power_cut():
     assert min(storage._erases) > 0
 
 
-class Weakly:
-    """Undecided bits are read as programmed, or as erased."""
+class WeakBitReads:
+    """A fake Rng that makes weak bits read as always programmed, or always erased."""
 
     def __init__(self, programmed):
         self._programmed = programmed
@@ -392,14 +392,14 @@ class Weakly:
         return n - 1 if self._programmed else 0
 
 
-def leave_undecided(chip, at):
-    """A power cut leaves the programmed bits at `at` between 0 and 1."""
+def make_weak(chip, at):
+    """Make the programmed bits at `at` weak, as a power cut during programming does."""
     bits = ~chip.image[at] & 0xFF
     chip.image[at] |= bits
     chip.weak = {at: bits}
 
 
-def test_an_undecided_bit_is_decided_at_the_next_start():
+def test_weak_bit_is_resolved_at_the_next_boot():
     """Found by make powercuts: a record was torn at one start, and complete at the next."""
     for where in ("record", "header"):
         for before, after in ((True, False), (False, True)):
@@ -416,9 +416,9 @@ def test_an_undecided_bit_is_decided_at_the_next_start():
             else:
                 chip.image[newest * SECTOR + 32 : newest * SECTOR + SECTOR] = ERASED[32:]
                 chip.image[first * SECTOR + 29] = 0xFF  # not closed yet
-            leave_undecided(chip, at)
-            chip._rng = Weakly(before)
+            make_weak(chip, at)
+            chip._rng = WeakBitReads(before)
             journal, found = opened(chip)
             fill(journal, (1000,))
-            chip._rng = Weakly(after)
+            chip._rng = WeakBitReads(after)
             assert opened(chip)[1].term == 1000, (where, before)

@@ -1,4 +1,4 @@
-"""Snapshots (§7): they keep the log short, and bring nodes up to date that are behind it."""
+"""Snapshots (§7): log compaction, and catching up followers that lag behind the log."""
 
 from raftnow.raft.core import Busy
 from raftnow.raft.kvstore import set_command
@@ -18,7 +18,7 @@ def small():
 
 
 def lagging(size=5, n=3, who=(3,), in_turn=False):
-    """Nodes `who` have heard nothing for a long time."""
+    """Return a network in which the nodes `who` lag behind the leader's compacted log."""
     network = Network(n, small(), in_turn)
     for node_id in network.voters:
         holding([0] * size, network[node_id].state_machine)
@@ -40,7 +40,7 @@ def assert_equal(network):
 
 
 def test_the_log_is_bounded_in_bytes_too():
-    """If no majority takes its entries, the leader says that it is busy."""
+    """If no majority acks its entries, the leader rejects proposals as busy."""
     network = with_leader(3, Settings(log_bytes=1024, snapshot_entries=10000, window=100000))
     for i in range(100):
         network.write(1, set_command(i % 5, i))
@@ -56,9 +56,12 @@ def test_the_log_is_bounded_in_bytes_too():
     assert network[1].log.size <= 1024 and network[1].commit_index == 101
 
 
-def test_who_was_off_catches_up_while_all_write_long_texts():
-    """Their logs are full of entries that wait. A snapshot for every few applied ones would take
-    away what that node needs next, again and again."""
+def test_restarted_node_catches_up_under_sustained_large_writes():
+    """The logs are full of pending entries.
+
+    Compacting after every few applied entries would keep discarding what the lagging node needs
+    next.
+    """
     testbed = Testbed()
     testbed.boot(1, 2, 3)
     testbed.run(1200)
@@ -82,7 +85,7 @@ def test_who_was_off_catches_up_while_all_write_long_texts():
     assert leader.raft.commit_index - late.raft.commit_index < 8
 
 
-def test_the_snapshot_for_a_node_that_went_off_is_forgotten():
+def test_outgoing_snapshot_is_freed_when_the_follower_goes_silent():
     network = lagging(300)
     follower = network[1].followers[name(3)]
     network.tick(50, [1])
@@ -97,8 +100,8 @@ def test_the_snapshot_for_a_node_that_went_off_is_forgotten():
     assert follower.outgoing is None
 
 
-def test_more_entries_than_usual_from_one_snapshot_to_the_next():
-    """After a power cut of all, none of them is known to be committed."""
+def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
+    """After a power cut of all nodes, none of these entries is known to be committed."""
     network = with_leader(3, Settings(window=50, snapshot_entries=1000, log_bytes=20_000))
     for i in range(650):
         network[1].propose(set_command(0, i))
@@ -114,14 +117,14 @@ def test_more_entries_than_usual_from_one_snapshot_to_the_next():
     assert_equal(network)
 
 
-def test_three_nodes_are_served_at_once():
+def test_three_followers_receive_snapshots_concurrently():
     network = lagging(300, 7, (5, 6, 7), in_turn=True)
     network.run_heartbeats(1, 40, 30)
     assert_equal(network)
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
 
 
-def test_every_chunk_lost_once_and_sent_twice():
+def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
     network = lagging(size=300)
     dropped = set()
     for _ in range(100):
@@ -139,8 +142,8 @@ def test_every_chunk_lost_once_and_sent_twice():
     assert_equal(network)
 
 
-def test_a_frame_across_the_snapshot_s_edge_deletes_nothing():
-    """openraft #511: what is compacted is committed, and no conflict."""
+def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
+    """openraft #511: compacted entries are committed, so they cannot conflict."""
     network = with_leader(3, small())
     for i in range(30):
         network.write(1, set_command(0, i))
@@ -156,7 +159,7 @@ def test_a_frame_across_the_snapshot_s_edge_deletes_nothing():
     on_append(follower, message)
     answers = []
     follower.outbox.drain(lambda m: answers.append((m.flags, m.index)), True)
-    # The whole log was agreed on before; an ack speaks of all of it.
+    # The entire log has matched before, so each ack covers all of it.
     assert [(flags & SUCCESS, i) for flags, i in answers] == [(1, last), (1, last)]
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
 
@@ -174,7 +177,7 @@ def wanted(raft):
     return answers
 
 
-def test_chunks_out_of_order_only_name_what_is_wanted():
+def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     network = with_leader()
     raft = network[2]
     size = FREE_IN_SNAPSHOT
@@ -199,7 +202,7 @@ def test_empty_chunks_take_no_memory():
     assert network[2].incoming.chunks == []
 
 
-def test_a_damaged_snapshot_is_wanted_again():
+def test_damaged_snapshot_is_requested_again():
     network = with_leader()
     raft = network[2]
     before = raft.state_machine.snapshot()
@@ -211,10 +214,11 @@ def test_a_damaged_snapshot_is_wanted_again():
     assert raft.commit_index == 50
 
 
-def test_the_rejection_of_an_old_frame_is_no_gap_report():
-    """A follower in the leader's new term rejects a late heartbeat of the old one with index 0. The
-    leader takes that for 'I have nothing', and sends a whole snapshot to a node that lacks
-    nothing."""
+def test_rejection_of_a_stale_frame_is_not_a_gap_report():
+    """A follower in the leader's new term rejects a late heartbeat of the old one with index 0.
+
+    The leader must not take that for an empty log, and send a snapshot to an up-to-date follower.
+    """
     network = Network(3, Settings(snapshot_entries=4, keep_entries=0))
     network.elect(1)
     for value in range(12):
@@ -234,8 +238,8 @@ def test_the_rejection_of_an_old_frame_is_no_gap_report():
     assert not [f for f in network.frames if f[2][1] == SNAPSHOT]
 
 
-def test_what_follows_the_snapshot_stays():
-    """Figure 13, 6: entries behind one that the snapshot ends with are kept, and not committed."""
+def test_entries_after_an_installed_snapshot_are_retained():
+    """Figure 13, 6: if the log has the snapshot's last entry, later ones stay, uncommitted."""
     network = with_leader()
     raft = network[2]
     for i in range(4):

@@ -1,4 +1,4 @@
-"""Nodes within reach of each other: real drivers, but the test controls radio, flash and time."""
+"""Nodes with real drivers, for tests that control radio, flash and time."""
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
@@ -32,7 +32,7 @@ CLIENT = client_name(CLIENT_ID, 77, 1)
 
 
 class FakeRadio:
-    """`inbox`: frames that this node will receive; `send` is called with each that it says."""
+    """A radio that receives the frames in `inbox`, and calls `send` with each outgoing frame."""
 
     def __init__(self, send):
         self.inbox = []
@@ -45,7 +45,7 @@ class FakeRadio:
         if not self.inbox:
             return 0
         frame = self.inbox.pop(0)
-        self.frame[:] = frame  # it gets as short as the frame, as on a chip
+        self.frame[:] = frame  # shrinks to the frame's length, as on a board
         return len(frame)
 
     def counts(self):
@@ -53,7 +53,10 @@ class FakeRadio:
 
 
 class DriverNode:
-    """Flash, chip and power of one node; `number` is ours, `node_id` its id."""
+    """The flash, chip and power of one node.
+
+    `number` identifies it in the testbed. It differs from `node_id` for clones and replacements.
+    """
 
     def __init__(self, testbed, number, node_id, voters):
         self.testbed = testbed
@@ -102,7 +105,7 @@ class DriverNode:
         self.driver.start()
 
     def _random_bytes(self, n):
-        """Never the same twice."""
+        """Return `n` deterministic bytes that differ between calls, nodes and boots."""
         self.drawn += 1
         return bytes([self.number, self.boots, self.drawn & 0xFF] + [0] * (n - 3))
 
@@ -126,22 +129,25 @@ class DriverNode:
         return self.driver.state_machine.values
 
     def found(self):
-        """What its flash holds now."""
+        """Return the state that a recovery from this node's flash would give now."""
         return Journal(MemoryStorage(self.storage.image)).recover()
 
 
-# Settings for tests in which nodes join: with the usual ones, that takes minutes.
+# Short timers for tests in which nodes join, which takes minutes with the defaults.
 QUICK = {"bootstrap_ms": 1000, "promote_ms": 500, "remove_ms": 5000, "snapshot_entries": 4}
 
 
 class Testbed:
-    """Nodes 1..n that have never had power, and a client.
+    """Nodes 1..n, initially unpowered and blank, and a client.
 
-    `frames`: (number, frame) of everything that was sent; `cut`: (from, to) pairs of nodes that do
-    not hear each other; `drop(message, to)` returns True if node `to` is not to hear that;
-    `done`: pauses and restarts that somebody requested."""
+    Attributes:
+        frames: (sender's number, frame) for every frame that was sent.
+        cut: The (from, to) links that drop all frames.
+        drop: None, or a function (message, to) that returns True to drop that delivery.
+        done: The pauses and restarts that were requested.
+    """
 
-    __test__ = False  # pytest takes each class whose name begins with Test for one of tests
+    __test__ = False  # pytest would otherwise collect any class named Test*
 
     def __init__(self, n=3, chips=True, step_ms=5, **settings):
         self.now_ms = 0
@@ -164,7 +170,7 @@ class Testbed:
         return self.nodes[number]
 
     def on(self):
-        """The nodes that have power."""
+        """Return the nodes that are powered on."""
         return [node for node in self.nodes.values() if node.driver]
 
     def said(self, number, frame):
@@ -176,11 +182,11 @@ class Testbed:
                     node.radio.inbox.append(frame)
 
     def reaches(self, number, to):
-        """True if node `to` hears node `number`."""
+        """Return whether frames from node `number` reach node `to`."""
         return (number, to) not in self.cut
 
     def read(self, frame):
-        """The Message in it."""
+        """Decode `frame` into a Message."""
         message = Message()
         assert self.client_codec.decode(frame, len(frame), message) is None
         return message
@@ -191,14 +197,15 @@ class Testbed:
             for node in self.on():
                 node.driver.step()
                 if node.driver.gateway is not None:
-                    node.driver.gateway.poll(self.now_ms - 1)  # as its loop has read it
+                    # Its loop read the clock a bit earlier.
+                    node.driver.gateway.poll(self.now_ms - 1)
 
     def boot(self, *numbers):
         for number in numbers:
             self.nodes[number].boot()
 
     def join(self, number, node_id):
-        """Switch on a new node, which has no first configuration."""
+        """Switch on a new node that has no initial configuration."""
         self.nodes[number] = DriverNode(self, number, node_id, [])
         self.boot(number)
 
@@ -217,53 +224,53 @@ class Testbed:
         self.run(ms)
 
     def leader(self):
-        """The DriverNode that leads the latest term, or None."""
+        """Return the DriverNode that leads the latest term, or None."""
         found = [node for node in self.on() if node.raft.role == LEADER]
         return max(found, key=lambda node: node.raft.term) if found else None
 
     def members(self):
-        """The leader's configuration: {id: (incarnation, role)}."""
+        """Return the leader's configuration as {id: (incarnation, role)}."""
         return {m[0]: (m[1], m[2]) for m in self.leader().raft.configuration.members}
 
     def other_than(self, *numbers):
-        """A node that does not lead and is none of `numbers`."""
+        """Return the number of a non-leader that is not in `numbers`."""
         leader = self.leader().number
         return [n for n in self.nodes if n != leader and n not in numbers][0]
 
     def at_leader(self, function, *arguments):
-        """Call `function`(the leader's core, ...), and give it the time to tell the others."""
+        """Call `function` with the leader's core and `arguments`, and let the result replicate."""
         raft = self.leader().driver.replica.for_update()
         raft.now_ms = self.now_ms
         function(raft, *arguments)
         self.run(300)
 
     def write(self, value):
-        """Set number 0 through the leader."""
+        """Set key 0 through the leader, and assert that the write commits."""
         answers = []
         self.leader().driver.replica.propose(set_command(0, value), lambda *a: answers.append(a[0]))
         self.run(300)
         assert answers == [COMMITTED], answers
 
     def recorded(self, kind, number=None):
-        """The frames of that kind (by node `number`)."""
+        """Return the sent frames of type `kind`, optionally only those of node `number`."""
         return [f for n, f in self.frames if f[1] == kind and number in (None, n)]
 
     def of(self, kind, number=None):
-        """The same as Messages."""
+        """Return the frames of `recorded` as decoded Messages."""
         return [self.read(frame) for frame in self.recorded(kind, number)]
 
     def kinds(self, number=None):
-        """The types of what was said."""
+        """Return the types of the sent frames, optionally only those of node `number`."""
         return {f[1] for n, f in self.frames if number in (None, n)}
 
     def made(self, type, src, incarnation=1, **fields):
-        """The frame of a node that is not there."""
+        """Forge an authentic frame from node `src`."""
         return self.sealed(
             Codec(self.client_codec.cluster, SecretRing(SECRET), src, incarnation, 9), type, fields
         )
 
     def hello(self, src, incarnation, state, chip, answers=(), dst=EVERYONE):
-        """A HELLO of a node that does not exist, which has just heard the nodes `answers`."""
+        """Forge a Hello from node `src` that echoes the current clocks of the nodes `answers`."""
         data = b""
         for number in answers:
             node = self.nodes[number]
@@ -271,8 +278,8 @@ class Testbed:
                 HELLO, node.config.id, epoch=node.driver.codec.epoch, seq=self.now_ms
             )
             data += echo(heard, False)
-        said = {"dst": dst, "state": state, "chip": chip, "data": data}
-        return self.made(HELLO, src, incarnation, **said)
+        fields = {"dst": dst, "state": state, "chip": chip, "data": data}
+        return self.made(HELLO, src, incarnation, **fields)
 
     def sealed(self, codec, type, fields):
         buf = bytearray(FRAME_MAX)
@@ -280,7 +287,7 @@ class Testbed:
         return bytes(buf[: codec.encode(make_message(type, codec.src, **fields), buf)])
 
     def deliver_to(self, number, *frames, ms=20):
-        """Node `number` receives these, one after the other."""
+        """Deliver `frames` to node `number`, and run for `ms` after each."""
         for frame in frames:
             self[number].radio.inbox.append(frame)
             self.run(ms)
@@ -288,14 +295,14 @@ class Testbed:
     # The client.
 
     def client_sends(self, type, dst, request=0, data=b"", kind=SESSION_COMMAND, **fields):
-        """Node `dst` will hear it; returns the frame."""
+        """Queue a client frame at node `dst`, and return the frame."""
         asked = {"dst": dst, "request": request, "data": data, "kind": kind}
         frame = self.sealed(self.client_codec, type, asked | fields)
         self[dst].radio.inbox.append(frame)
         return frame
 
     def client_receives(self, kind, dst=CLIENT_ID):
-        """The Messages of that kind for it, since this was asked last."""
+        """Return the recorded Messages of type `kind` for `dst`, and clear all recorded frames."""
         found = []
         for frame in self.recorded(kind):
             message = Message()
@@ -305,14 +312,14 @@ class Testbed:
         return found
 
     def introduce(self, dst, *asked):
-        """Node `dst` asks the client, which answers: it is known from now on."""
+        """Complete the handshake by which node `dst` verifies the client."""
         self.client_sends(*asked or (POLL, dst))
         self.run(60)
         self.client_sends(HELLO, dst, 0, echo(self.client_receives(HELLO)[0], False))
         self.run(5)
 
     def open_session(self, dst):
-        """The client opens a session through node `dst`; returns its id."""
+        """Open a client session through node `dst`, and return its id."""
         opening = FORWARD, dst, 1, CLIENT, OPEN_SESSION
         self.introduce(dst, *opening)
         self.client_sends(*opening)
@@ -323,7 +330,7 @@ class Testbed:
 
 
 def running(**settings):
-    """Three nodes that have a leader, seen to the millisecond."""
+    """Return a three-node Testbed that has a leader and runs in steps of 1 ms."""
     testbed = Testbed(step_ms=1, **settings)
     testbed.boot(1, 2, 3)
     testbed.run(800)
@@ -331,7 +338,7 @@ def running(**settings):
 
 
 def bootstrapped(n=3, chips=True):
-    """A cluster of `n` nodes that were switched on together, with a leader and one write."""
+    """Return a Testbed of `n` nodes that bootstrapped together and committed one write."""
     testbed = Testbed(n, chips, **QUICK)
     testbed.boot(*range(1, n + 1))
     testbed.run(1500)
