@@ -108,8 +108,8 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
     raises(ValueError, delete_command, "")
     raises(ValueError, KeyValueStore().get, "7")
     half = chr(0xD800)
-    assert "utf-8" in str(raises(ValueError, set_command, half, 1))
-    assert "utf-8" in str(raises(ValueError, set_command, "k", half))
+    assert "utf-8" in str(raises(ValueError, set_command, half, 1)).lower()
+    assert "utf-8" in str(raises(ValueError, set_command, "k", half)).lower()
 
 
 def test_the_longest_command_fits_into_every_frame():
