@@ -1,5 +1,7 @@
-"""MicroPython runs this first. It decides whether main.py starts the firmware, or whether the board
-stays at the prompt: that is safe mode (docs/when-something-goes-wrong.md).
+"""The first file that MicroPython runs. It decides whether to enter safe mode.
+
+In safe mode, main.py does not start the firmware, and the board stays at the REPL
+(docs/when-something-goes-wrong.md).
 
 Nothing here may raise, or MicroPython would skip main.py, which reads `safe_mode`.
 """

@@ -1,1 +1,1 @@
-"""The board that connects the cluster's radio with a host."""
+"""The collector: the board that bridges the cluster's radio to a host."""

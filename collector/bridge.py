@@ -1,7 +1,7 @@
-"""Passes frames between ESP-NOW and UDP. It cannot read them.
+"""The bridge between ESP-NOW and UDP, which forwards frames without being able to decrypt them.
 
-Each frame that the radio hears goes to all subscribed clients, several in one datagram. Each frame
-from a subscribed client goes to the radio, up to a limit per second (collector/protocol.py).
+Every received frame is sent to all subscribed clients, batched into datagrams. Every frame from a
+subscribed client is broadcast, subject to a rate limit (collector/protocol.py).
 """
 
 from hashlib import sha256
@@ -11,31 +11,38 @@ from raftnow.collector import protocol
 from raftnow.raft.message import const
 from raftnow.raft.wire import TAG_SIZE
 
-_BATCH_MS = const(10)  # a frame waits at most this long for others to fill the datagram
+_BATCH_MS = const(10)  # longest time that a frame waits for its batch to fill
 _FRAMES_PER_STEP = const(32)
 _DATAGRAMS_PER_STEP = const(8)
-# Clients may send a frame each _FRAME_EVERY_MS, and after a pause this many at once.
+# Token bucket for the clients' frames: one per _FRAME_EVERY_MS, in bursts of up to _BURST.
 _BURST = const(20)
 _FRAME_EVERY_MS = const(10)
 _NO_MAC = bytes(6)
 _NONCE_SEED_SIZE = const(16)
-_NONCE_MS = const(4000)  # between two nonces; the one before stays valid for as long again
+_NONCE_MS = const(4000)  # nonce rotation interval; the previous nonce stays valid for one more
 
 
 class _Subscriber:
-    """The client `name` of a host, at `address`."""
+    """A client, identified by its `name` and UDP `address`."""
 
     def __init__(self, name, address):
         self.name = name
         self.address = address
-        self.number = 0  # of its last datagram
+        self.number = 0  # sequence number of its last datagram
         self.until_ms = 0
 
 
 class Collector:
-    """`radio`: a firmware.radio.espnow.EspNowRadio; `udp`: a bound, non-blocking UDP socket;
-    `discovery_key`: the discovery key (raft.auth); `clusters`: the hashes that it is found by;
-    `random_bytes(n)`; `finder`: a collector.finder.ChannelFinder, None for a channel that stays."""
+    """The bridge between the radio and the subscribed clients.
+
+    Args:
+        radio: A firmware.radio.espnow.EspNowRadio.
+        udp: A bound, non-blocking UDP socket.
+        discovery_key: The key from which datagram signatures are derived (raft.auth).
+        clusters: The cluster hashes for which this collector answers a FIND.
+        random_bytes: `random_bytes(n)` returns n random bytes.
+        finder: A collector.finder.ChannelFinder, or None for a fixed channel.
+    """
 
     signed = (protocol.SUBSCRIBE, protocol.SEND)  # the kinds that need a signature
 
@@ -54,7 +61,7 @@ class Collector:
         self._budget_at_ms = 0
 
     def step(self, now_ms):
-        """Pass on what waits in both directions. Returns how long to wait for more at most (ms)."""
+        """Forward pending traffic in both directions. Return the longest time to wait (ms)."""
         self._poll_radio(now_ms)
         self._poll_udp(now_ms)
         idle_ms = 100
@@ -117,38 +124,43 @@ class Collector:
         self._send_to(protocol.prove(subscriber.name, nonce), subscriber.address)
 
     def _nonce_for(self, subscriber, at_ms):
-        """The nonce for that client at `at_ms`. It is computed, not saved: so strangers cannot
-        fill the memory."""
-        whose = "%r %d" % (subscriber.address, at_ms // _NONCE_MS)
-        digest = sha256(self._nonce_seed + subscriber.name + whose.encode()).digest()
+        """Return the client's nonce at `at_ms`.
+
+        It is derived rather than stored, so that unauthenticated senders cannot exhaust memory.
+        """
+        context = "%r %d" % (subscriber.address, at_ms // _NONCE_MS)
+        digest = sha256(self._nonce_seed + subscriber.name + context.encode()).digest()
         return digest[: protocol.NONCE_SIZE]
 
     def _admit(self, kind, datagram, address, now_ms):
-        """Check a signed datagram, and do what it asks or reject it."""
+        """Authenticate a signed datagram, and handle or reject it."""
         at = protocol.HEAD_SIZE
         name = bytes(datagram[at : at + protocol.NAME_SIZE])
         nonce = datagram[at + protocol.NAME_SIZE : protocol.NUMBER_AT]
         number = unpack_from("<I", datagram, protocol.NUMBER_AT)[0]
         end = len(datagram) - TAG_SIZE
         requester = _Subscriber(name, address)
-        known = self._nonce_for(requester, now_ms), self._nonce_for(requester, now_ms - _NONCE_MS)
-        if nonce not in known:
+        valid_nonces = (
+            self._nonce_for(requester, now_ms),
+            self._nonce_for(requester, now_ms - _NONCE_MS),
+        )
+        if nonce not in valid_nonces:
             self._prove(requester, now_ms)
         elif not self._authenticator.verify(datagram, end):
             self._send_to(protocol.rejected(protocol.WRONG_SECRET), address)
         else:
             subscriber = self._find(name) or requester
-            if number > subscriber.number:  # if not, it is a recording
+            if number > subscriber.number:  # otherwise it is a replay
                 subscriber.number = number
                 subscriber.address = address
                 self._handle(kind, datagram[protocol.CONTENT_AT : end], subscriber, now_ms)
 
-    def _handle(self, kind, said, subscriber, now_ms):
-        """Do what a valid datagram with the content `said` asks."""
+    def _handle(self, kind, content, subscriber, now_ms):
+        """Handle the `content` of an authenticated datagram."""
         if kind == protocol.SEND:
-            self._send(said, subscriber, now_ms)
-        elif len(said) == 1:
-            self._subscribe(subscriber, said[0], now_ms)
+            self._send(content, subscriber, now_ms)
+        elif len(content) == 1:
+            self._subscribe(subscriber, content[0], now_ms)
 
     def _find(self, name):
         for subscriber in self._subscribers:
@@ -168,12 +180,12 @@ class Collector:
                 return
             self._subscribers.append(subscriber)
         subscriber.until_ms = now_ms + protocol.SUBSCRIPTION_MS
-        told = subscriber.name, subscriber.number, now_ms & 0x3FFFFFFF, self._radio.channel
+        fields = subscriber.name, subscriber.number, now_ms & 0x3FFFFFFF, self._radio.channel
         nonce = self._nonce_for(subscriber, now_ms)
-        self._send_to(protocol.welcome(self._authenticator, *told, nonce), subscriber.address)
+        self._send_to(protocol.welcome(self._authenticator, *fields, nonce), subscriber.address)
 
     def _unsubscribe(self, subscriber):
-        """End a subscription. The new seed makes its datagrams useless as recordings."""
+        """End a subscription, and change the seed so that its datagrams cannot be replayed."""
         self._subscribers.remove(subscriber)
         self._nonce_seed = self._random_bytes(_NONCE_SEED_SIZE)
 
@@ -203,12 +215,12 @@ class Collector:
         self._send_to(protocol.rejected(reason), subscriber.address)
 
     def _forward(self, frame, sender):
-        """Pass a frame of one client to the other clients: the radio does not hear itself."""
+        """Forward a client's frame to the other clients: the radio does not receive its own."""
         if len(self._batch):
             self._flush()
         self._batch.add(self._radio.ticks_ms, 0, _NO_MAC, frame, len(frame))
         datagram = self._batch.take()
         for subscriber in self._subscribers:
-            # The sender gets an empty datagram: without it, it would see a gap in the sequence.
+            # The sender gets an empty datagram, so that it sees no gap in the sequence.
             own = datagram[: protocol.FRAMES_HEAD_SIZE] if subscriber is sender else datagram
             self._send_to(own, subscriber.address)

@@ -1,7 +1,7 @@
-"""Runs a board as a collector. There are three ways to connect it with the host:
+"""The collector's main loop. There are three kinds of link to the host:
 
-access point   the collector makes a WPA2 network, on the cluster's channel
-station        it joins a router's network: the router decides the channel, and the nodes follow
+access point   the collector creates a WPA2 network on the cluster's channel
+station        it joins a router's network; the router sets the channel, and the nodes follow
 serial         the USB cable, with `raftnow bridge` on the host
 """
 
@@ -18,11 +18,11 @@ from raftnow.firmware.health.housekeeping import RadioCheck
 from raftnow.firmware.radio.espnow import EspNowRadio
 from raftnow.raft.message import const
 
-_RXBUF_BYTES = const(8192)  # more than on other boards: Wi-Fi keeps the collector waiting
+_RXBUF_BYTES = const(8192)  # larger than on nodes, because Wi-Fi delays the collector
 
 
 def run(config):
-    """Run a collector; does not return. Raises OSError if the UDP port is in use."""
+    """Run the collector forever. Raises OSError if the UDP port is in use."""
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     settings = config.collector
     radio = EspNowRadio(config.channel, _RXBUF_BYTES, config.txpower, config.rate)
@@ -38,10 +38,10 @@ def run(config):
         udp.bind(socket.getaddrinfo(settings.udp_host, settings.udp_port)[0][-1])
         udp.setblocking(False)
         transport = "UDP port %d" % settings.udp_port
-    goes = (radio.tune, radio.tune) if wifi is None else (wifi.visit, wifi.settle)
+    tuning = (radio.tune, radio.tune) if wifi is None else (wifi.visit, wifi.settle)
     now_ms = supervisor.clock.now_ms()
     identity = settings.clusters, settings.discovery_key, settings.secret_number
-    finder = ChannelFinder(*identity, radio, os.urandom, now_ms, *goes)
+    finder = ChannelFinder(*identity, radio, os.urandom, now_ms, *tuning)
     collector = Collector(radio, udp, settings.discovery_key, settings.clusters, os.urandom, finder)
     poller.register(radio.espnow, select.POLLIN)
     poller.register(getattr(udp, "stream", udp), select.POLLIN)

@@ -1,29 +1,28 @@
-"""The UDP protocol between the collector and a host, version 4.
+"""The UDP protocol between the collector and its clients, version 4.
 
-Every datagram begins with `RN`, a version and a kind. All numbers are little-endian.
+Every datagram starts with 4 bytes: `RN`, the version and the kind. All integers are little-endian.
 
-| kind | way | after the 4 bytes |
-|---|---|---|
-| FIND | client -> everyone | cluster u16, name, 6 bytes 0: the cluster's collector answers with
-PROVE | | PROVE | collector -> client | name, nonce, which the next signed datagram must contain | |
-SUBSCRIBE | client -> collector | signed: 1 u8; every second, forgotten after 5 s, or by a 0 | |
-WELCOME | collector -> client | name, number, ticks u32 ms, channel u8, the next nonce, tag | |
-FRAMES | collector -> client | datagram sequence u32, then records | | SEND | client -> collector |
-signed: one frame, 28..250 bytes, to put on the air | | REJECTED | collector -> client | reason u8:
-why a SEND did not go on the air |
+    kind       direction            payload
+    FIND       client -> broadcast  cluster u16, name, 6 zero bytes; answered with PROVE
+    PROVE      collector -> client  name, the nonce that the next signed datagram must contain
+    SUBSCRIBE  client -> collector  signed: u8 1, sent every second, valid for 5 s; 0 unsubscribes
+    WELCOME    collector -> client  name, number, ticks u32 ms, channel u8, the next nonce, tag
+    FRAMES     collector -> client  datagram sequence u32, then records
+    SEND       client -> collector  signed: one frame of 28..250 bytes to transmit
+    REJECTED   collector -> client  reason u8 why a SEND or SUBSCRIBE was rejected
 
-A signed datagram has the client's name (4 bytes, random at each start), the nonce (8 bytes), a
-number u32 that grows, the content, and a tag: 8 bytes of an HMAC-SHA256 over everything before. The
-nonce is only for this name at this address, for 4 to 8 s. So the collector serves nobody without
-the secret, and a recorded datagram has no effect. No answer is longer than its question until the
-host has proved its address. So nobody can flood another computer with answers.
+A signed datagram consists of the client's name (4 bytes, random at each start), the nonce
+(8 bytes), an increasing number u32, the content, and a tag: 8 bytes of an HMAC-SHA256 over all
+preceding bytes. A nonce is valid for one name and address, for 4 to 8 s. So the collector serves
+only clients that have the secret, and a replayed datagram has no effect. Until a client has proved
+its address, no response is longer than its request, which prevents amplification attacks.
 
-`cluster` is the hash in the frames' header. If one subscriber sends a frame, the others get it,
-too, as a record: one of them may be a member.
+`cluster` is the hash in the frame header. A frame that one subscriber sends is also delivered to
+the others as a record, because one of them may be a node.
 
-A record is ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram sequence
-means loss between collector and host. The collector does not have the cluster secret, and cannot
-read the frames.
+A record is: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram
+sequence means loss between collector and host. The collector does not have the cluster secret, and
+cannot decrypt the frames.
 """
 
 from struct import pack, pack_into, unpack_from
@@ -35,7 +34,7 @@ from raftnow.raft.wire import FRAME_MAX, HEADER_SIZE, TAG_SIZE
 MAGIC = b"RN"
 VERSION = const(4)
 PORT = const(5310)
-DATAGRAM_MAX = const(1400)  # below every usual MTU
+DATAGRAM_MAX = const(1400)  # below all common MTUs
 SUBSCRIPTION_MS = const(5000)
 
 SUBSCRIBE = const(1)
@@ -51,9 +50,9 @@ FRAMES_HEAD_SIZE = const(8)
 RECORD_HEAD_SIZE = const(12)
 NAME_SIZE = const(4)
 NONCE_SIZE = const(8)
-FIND_SIZE = const(16)  # as long as its answer
-NUMBER_AT = HEAD_SIZE + NAME_SIZE + NONCE_SIZE  # position of the number in a signed datagram
-CONTENT_AT = NUMBER_AT + 4  # position of the content
+FIND_SIZE = const(16)  # padded to the size of its response
+NUMBER_AT = HEAD_SIZE + NAME_SIZE + NONCE_SIZE  # offset of the number in a signed datagram
+CONTENT_AT = NUMBER_AT + 4  # offset of the content
 _WELCOME = "<IIB"
 _WELCOME_SIZE = HEAD_SIZE + NAME_SIZE + 9 + NONCE_SIZE + TAG_SIZE
 
@@ -67,37 +66,46 @@ SUBSCRIBERS_MAX = const(4)
 REJECTION_TEXTS = {
     NOT_SUBSCRIBED: "this client is not subscribed: subscribe first",
     TOO_FAST: "too many frames for the collector: slow down",
-    BAD_LENGTH: "a frame has 28 to 250 bytes",
-    RADIO_FAILED: "the collector's radio did not take the frame",
+    BAD_LENGTH: "a frame must have 28 to 250 bytes",
+    RADIO_FAILED: "the collector's radio could not send the frame",
     FULL: "the collector serves %d clients already: close one of them" % SUBSCRIBERS_MAX,
     WRONG_SECRET: "wrong secret: is this the newest file of the collector's cluster?",
 }
 
 
 def head(kind):
-    """The four bytes that begin a datagram of `kind`."""
+    """Return the 4-byte header of a datagram of `kind`."""
     return MAGIC + bytes([VERSION, kind])
 
 
 def kind_of(datagram):
-    """Kind of a datagram, None if it is not of this protocol or has another version."""
+    """Return the kind of `datagram`, or None if it has another protocol or version."""
     if len(datagram) < HEAD_SIZE or bytes(datagram[0:2]) != MAGIC or datagram[2] != VERSION:
         return None
     return datagram[3]
 
 
 def find(cluster, name):
-    """A FIND datagram; `cluster`: hash of its network name; `name`: of the client that asks."""
+    """Encode a FIND from client `name`. `cluster` is the hash of the network name."""
     return head(FIND) + pack("<H", cluster) + name + bytes(6)
 
 
 def prove(name, nonce):
-    """A PROVE datagram."""
+    """Encode a PROVE, which gives client `name` its `nonce`."""
     return head(PROVE) + name + nonce
 
 
 def signed(signer, kind, name, nonce, number, content):
-    """A signed datagram of this `kind`. `signer`: from `authenticator`."""
+    """Encode a signed datagram.
+
+    Args:
+        signer: The result of `authenticator`.
+        kind: SUBSCRIBE or SEND.
+        name: The client's name (NAME_SIZE bytes).
+        nonce: The latest nonce from the collector (NONCE_SIZE bytes).
+        number: A u32 that increases with each of this client's datagrams.
+        content: The payload.
+    """
     begin = head(kind) + name + nonce + pack("<I", number) + content
     return _with_tag(signer, begin)
 
@@ -109,28 +117,32 @@ def _with_tag(signer, begin):
 
 
 def authenticator(discovery_key):
-    """Signs and checks datagrams, with a key that is derived from the discovery key."""
+    """Return the Authenticator for datagrams, whose key is derived from the discovery key."""
     return Authenticator(derive(discovery_key, b"door"))
 
 
 def rejected(reason):
-    """A REJECTED datagram."""
+    """Encode a REJECTED with `reason`."""
     return head(REJECTED) + bytes([reason])
 
 
 def frame_length_ok(length):
-    """True if a frame can have this length."""
+    """Return True if `length` is a valid frame length in bytes."""
     return HEADER_SIZE + TAG_SIZE <= length <= FRAME_MAX
 
 
 def welcome(signer, name, number, ticks_ms, channel, nonce):
-    """A WELCOME datagram for client `name`. It answers the client's datagram `number`."""
+    """Encode a WELCOME in response to datagram `number` of client `name`."""
     begin = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel) + nonce
     return _with_tag(signer, begin)
 
 
 def read_welcome(signer, name, datagram):
-    """(number, ticks_ms, channel, nonce), or None if it is no WELCOME for `name`."""
+    """Verify and decode a WELCOME.
+
+    Returns:
+        (number, ticks_ms, channel, nonce), or None if it is not an authentic WELCOME for `name`.
+    """
     if len(datagram) != _WELCOME_SIZE or datagram[HEAD_SIZE:][:NAME_SIZE] != name:
         return None
     if not signer.verify(memoryview(datagram), _WELCOME_SIZE - TAG_SIZE):
@@ -140,15 +152,14 @@ def read_welcome(signer, name, datagram):
 
 
 def read_rejected(datagram):
-    """Reason of a REJECTED datagram, or None if it is too short."""
+    """Return the reason in a REJECTED datagram, or None if the datagram is too short."""
     return datagram[HEAD_SIZE] if len(datagram) > HEAD_SIZE else None
 
 
 class Batch:
-    """Collects frames for the host in one datagram.
+    """A FRAMES datagram under construction.
 
-    `add` returns False if the frame does not fit: then `take` the datagram, and add the frame
-    again.
+    If `add` returns False, the frame did not fit: `take` the datagram, then add the frame again.
     """
 
     def __init__(self):
@@ -174,7 +185,7 @@ class Batch:
         return True
 
     def take(self):
-        """The datagram as a memoryview, valid until the next `add`."""
+        """Finish the datagram, and return it as a memoryview that is valid until the next `add`."""
         self._sequence = self._sequence + 1 & 0x3FFFFFFF
         pack_into("<I", self._buf, HEAD_SIZE, self._sequence)
         end, self._end = self._end, FRAMES_HEAD_SIZE
@@ -182,7 +193,11 @@ class Batch:
 
 
 def read_frames(datagram):
-    """Read a FRAMES datagram: (sequence, [(ticks_ms, rssi, mac, frame)]), None if it is damaged."""
+    """Decode a FRAMES datagram.
+
+    Returns:
+        (sequence, [(ticks_ms, rssi, mac, frame)]), or None if it is malformed.
+    """
     size = len(datagram)
     if size < FRAMES_HEAD_SIZE:
         return None

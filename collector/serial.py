@@ -1,10 +1,10 @@
-"""Sends datagrams over a serial line, between the text that the board prints.
+"""Datagram framing on a serial line that also carries the board's console output.
 
     7E | address of a client on the host, 6 bytes | datagram | CRC-32, little-endian | 7E
 
-An empty datagram stands for the one before: so a datagram for several clients is sent only once.
-7D, 7E, and bytes with a meaning for a terminal are escaped: 7D, then the byte with bit 5 flipped.
-Bytes between two 7E without a valid CRC are text. Board and host both use this module.
+An empty datagram repeats the previous one, so a datagram for several clients is sent only once. 7D,
+7E and terminal control bytes are escaped as 7D, followed by the byte with bit 5 flipped. Bytes
+between two 7E that have no valid CRC are console text. Both board and host use this module.
 """
 
 import errno
@@ -24,7 +24,7 @@ _CRC_SIZE = const(4)
 
 
 def wrap(address, datagram):
-    """The bytes to send for a `datagram` to or from the client at `address`."""
+    """Frame and escape a `datagram` to or from the client at `address`."""
     data = address + bytes(datagram)
     data += crc32(data).to_bytes(_CRC_SIZE, "little")
     data = data.replace(_ESCAPE, b"\x7d\x5d")
@@ -34,7 +34,7 @@ def wrap(address, datagram):
 
 
 def unwrap(chunk):
-    """Read the bytes between two END: (datagram, address), None if they are text."""
+    """Decode the bytes between two ENDs into (datagram, address), or None if they are text."""
     for byte in _ESCAPED:
         chunk = chunk.replace(bytes([0x7D, byte ^ 0x20]), bytes([byte]))
     chunk = chunk.replace(b"\x7d\x5d", _ESCAPE)
@@ -45,8 +45,7 @@ def unwrap(chunk):
 
 
 class SerialSocket:
-    """Looks like a UDP socket, but uses the board's console. On the host, `raftnow bridge` passes
-    the datagrams on."""
+    """A UDP-like socket on the board's console. On the host, `raftnow bridge` forwards to UDP."""
 
     def __init__(self):
         self.stream = sys.stdin
@@ -56,13 +55,13 @@ class SerialSocket:
         self._last = None
 
     def sendto(self, datagram, address):
-        """Waits for a slow line; what is heard meanwhile stays in the radio's buffer."""
+        """Send a datagram, blocking on a slow line while frames queue in the radio's buffer."""
         is_last = datagram is self._last
         self._last = datagram
         sys.stdout.buffer.write(wrap(address, b"" if is_last else datagram))
 
     def recvfrom(self, size):
-        """(datagram, address). Raises OSError if none is there."""
+        """Return the next (datagram, address). Raises OSError (EAGAIN) if none has arrived."""
         while self._poll.poll(0):
             byte = sys.stdin.buffer.read(1)
             if not byte:
@@ -72,7 +71,7 @@ class SerialSocket:
                     self._pending += byte
                 continue
             chunk, self._pending = bytes(self._pending), bytearray()
-            said = unwrap(chunk)
-            if said is not None:
-                return said
+            received = unwrap(chunk)
+            if received is not None:
+                return received
         raise OSError(errno.EAGAIN)

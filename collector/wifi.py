@@ -1,5 +1,4 @@
-"""Connects the collector with the host by Wi-Fi. Wi-Fi and ESP-NOW share the radio and its
-channel."""
+"""The collector's Wi-Fi link to the host. Wi-Fi and ESP-NOW share the radio and its channel."""
 
 import network
 
@@ -10,8 +9,12 @@ _LOG_MS = const(10_000)
 
 
 class AccessPoint:
-    """The collector makes a network, with WPA2 if `settings` has a password. `radio`: a
-    firmware.radio.espnow.EspNowRadio."""
+    """The collector's own Wi-Fi network, with WPA2 if `settings` has a password.
+
+    Args:
+        radio: A firmware.radio.espnow.EspNowRadio.
+        settings: A firmware.collector_config.CollectorSettings.
+    """
 
     def __init__(self, radio, settings):
         self._radio = radio
@@ -20,14 +23,13 @@ class AccessPoint:
         self.settle(radio.channel)
 
     def visit(self, channel):
-        """Listen on `channel` for a moment. The network is off meanwhile: it would hold the channel
-        while a host is connected."""
+        """Tune to `channel` briefly, with the access point off: a connected host would pin it."""
         if self._wlan.active():
             self._wlan.active(False)
         self._radio.tune(channel)
 
     def settle(self, channel):
-        """Move the network to `channel`. Hosts reconnect by themselves."""
+        """Move the network to `channel`. Hosts reconnect automatically."""
         wlan, settings = self._wlan, self._settings
         wlan.active(False)
         wlan.active(True)
@@ -39,11 +41,11 @@ class AccessPoint:
         self._radio.tune(channel)
 
     def poll(self, now_ms):
-        """Nothing to do."""
+        """Do nothing: an access point needs no polling."""
 
 
 class WifiStation:
-    """The collector joins the network of a router, which decides the channel."""
+    """The collector's connection to a router, which determines the channel."""
 
     visit = settle = None
 
@@ -57,15 +59,14 @@ class WifiStation:
         self._log_ms = 0
 
     def poll(self, now_ms):
-        """Notice a new connection or channel. The Wi-Fi driver reconnects by itself."""
+        """Detect a new connection or channel. The Wi-Fi driver reconnects automatically."""
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + _POLL_MS
         is_connected = self._wlan.isconnected()
         if is_connected:
             if not self._was_connected:
-                # With each connection, the Wi-Fi driver begins to save power, and would miss
-                # frames.
+                # The Wi-Fi driver enables power saving on each connection, which loses frames.
                 self._wlan.config(pm=network.WLAN.PM_NONE)
             if self._radio.follow() or not self._was_connected:
                 address = self._wlan.ifconfig()[0]

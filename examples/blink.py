@@ -1,7 +1,7 @@
-"""Blink together: the LEDs of all boards go on and off at the same moment. That continues if the
-leader changes, and a node that was off joins in.
+"""Synchronised blinking: the LEDs of all boards switch on and off at the same moment.
 
-You can control anything with a timetable like this, such as lamps or valves.
+They stay in sync when the leader changes, and a node that was off falls into step. A schedule like
+this can control anything, such as lamps or valves.
 """
 
 import asyncio
@@ -9,7 +9,7 @@ import asyncio
 from machine import Pin
 
 LED = 2
-HALF_MS = 500  # on, and then off
+HALF_MS = 500  # half of the period
 
 
 async def main(cluster):
@@ -19,5 +19,5 @@ async def main(cluster):
             now_ms = cluster.clock_ms()
             led.value(now_ms // HALF_MS % 2)
             await asyncio.sleep_ms(HALF_MS - now_ms % HALF_MS)
-    finally:  # the app is replaced, or has failed
+    finally:  # the app was replaced or has failed
         led.off()

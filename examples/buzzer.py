@@ -1,7 +1,7 @@
 """A doorbell: press the button of any board, and the buzzers of all boards play two tones.
 
-The button adds one to a number that all nodes share. Each node rings when this number changes.
-Use a passive buzzer, which plays the frequency of the PWM signal.
+The button increments a counter in the store, and each node rings when the counter changes. Use a
+passive buzzer, which plays the frequency of the PWM signal.
 """
 
 import asyncio
@@ -19,19 +19,19 @@ TONE_S = 0.4
 async def main(cluster):
     button = Pin(BUTTON, Pin.IN, Pin.PULL_UP)
     buzzer = PWM(Pin(BUZZER), freq=TONES_HZ[0], duty_u16=0)
-    heard = await cluster.get(RINGS, STALE)
+    last_rings = await cluster.get(RINGS, STALE)
     try:
         while True:
             if not button.value():
                 await cluster.add(RINGS, 1)
             rings = await cluster.get(RINGS, STALE)
-            if rings != heard:
-                heard = rings
+            if rings != last_rings:
+                last_rings = rings
                 for tone_hz in TONES_HZ:
                     buzzer.freq(tone_hz)
                     buzzer.duty_u16(32768)
                     await asyncio.sleep(TONE_S)
                 buzzer.duty_u16(0)
             await asyncio.sleep(0.05)
-    finally:  # the app is replaced, or has failed
+    finally:  # the app was replaced or has failed
         buzzer.deinit()

@@ -1,8 +1,8 @@
 """Failover for a pump: several boards can switch it, but only the leader does.
 
-Connect the OUTPUT pins of all boards so that the pump runs if any of them is high (OR). If a leader
-loses contact to the others, it needs up to `cluster.quorum_bound_ms` to notice, and a new leader
-may switch the pump, too. That is harmless for a pump, but not for a lock.
+Wire the OUTPUT pins of all boards so that the pump runs if any of them is high (OR). A partitioned
+leader needs up to `cluster.quorum_bound_ms` to step down, and a new leader may switch the pump in
+the meantime. That overlap is harmless for a pump, but not for a lock.
 """
 
 import asyncio
@@ -14,10 +14,10 @@ OUTPUT = 5
 
 async def main(cluster):
     output = Pin(OUTPUT, Pin.OUT, value=0)
-    cluster.on_quorum_lost(output.off)  # safe: no majority, so no pump
+    cluster.on_quorum_lost(output.off)  # fail safe: stop the pump without a quorum
     try:
         while True:
             output.value(cluster.is_leader)
             await asyncio.sleep(0.05)
-    finally:  # the app is replaced, or has failed
+    finally:  # the app was replaced or has failed
         output.off()

@@ -1,7 +1,7 @@
-"""A house of rooms: each board heats its room to the same temperature, and shows how warm it is.
+"""A simulated house: each node heats its room to a common target, and reports its temperature.
 
-Set the key "goal" to start, for example to 21. A node that was off continues with the
-temperature of its room in the store.
+To start, set the key "goal", for example to 21. After a restart, a node resumes from its room's
+temperature in the store.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ async def main(cluster):
         goal = await cluster.get(GOAL, STALE)
         degrees = await cluster.get(room, STALE)
         if isinstance(goal, int):
-            # Instead of a heater and a sensor: one degree in each period.
+            # Simulate a heater and a sensor: change by one degree per period.
             now = COLD + cluster.me % 3 if degrees is None else degrees
             now += (min(goal, WARMEST) > now) - (goal < now)
             if now != degrees:

@@ -16,5 +16,5 @@ async def main(cluster):
                 await cluster.set("lamp", 1 - lamp.value())
                 await asyncio.sleep(0.5)
             await asyncio.sleep(0.05)
-    finally:  # the app is replaced, or has failed
+    finally:  # the app was replaced or has failed
         lamp.off()

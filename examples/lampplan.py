@@ -1,4 +1,4 @@
-"""A state machine of your own: all nodes share how bright a lamp is at each time of the day."""
+"""A custom state machine: a replicated schedule of a lamp's brightness over the day."""
 
 from binascii import crc32
 from struct import pack, unpack
@@ -10,15 +10,17 @@ FORGET = 255
 
 
 def set_command(minute, percent):
-    """From `minute` of the day on, the lamp has `percent` of its light. FORGET deletes this
-    time."""
+    """Encode a command that sets the brightness to `percent` from `minute` of the day on.
+
+    With FORGET as `percent`, the command deletes the schedule's entry for that minute.
+    """
     if not 0 <= minute < 1440 or not (0 <= percent <= 100 or percent == FORGET):
         raise ValueError("a plan has a minute 0..1439 and 0..100 percent")
     return pack("<HB", minute, percent)
 
 
 class LampPlan:
-    """The minutes of the day at which the light changes, each with the new percentage."""
+    """The schedule: the minutes of the day at which the brightness changes, and its new value."""
 
     def __init__(self):
         self.plan = {}

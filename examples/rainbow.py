@@ -1,6 +1,6 @@
 """A coloured light runs along the NeoPixels of all boards, from one board to the next.
 
-Its position and colour depend only on the cluster's time, so the nodes need not send anything.
+Its position and colour depend only on the cluster clock, so the app need not send anything.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from neopixel import NeoPixel
 
 LIGHTS, PIN = 8, 5
 STEP_MS = 100
-BRIGHT = 60  # of 255: a USB port can supply eight lights
+BRIGHT = 60  # out of 255, so that a USB port can power eight LEDs
 COLOURS = ((1, 0, 0), (1, 1, 0), (0, 1, 0), (0, 1, 1), (0, 0, 1), (1, 0, 1))
 
 
@@ -28,6 +28,6 @@ async def main(cluster):
                 lights[position] = [BRIGHT * part for part in colour]
             lights.write()
             await asyncio.sleep(STEP_MS / 1000)
-    finally:  # the app is replaced, or has failed
+    finally:  # the app was replaced or has failed
         lights.fill((0, 0, 0))
         lights.write()

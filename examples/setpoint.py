@@ -1,6 +1,6 @@
 """A shared set-point: the button of any board raises it, and every board shows it.
 
-It uses `add`, not `set`. So if two people press a button at the same time, it rises by two.
+It uses the atomic `add` instead of `set`, so two simultaneous presses raise it by two.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ KEY = 0  # in the store
 
 
 def show(key, value):
-    """Print it, instead of using a display."""
+    """Print the set-point, in place of a display."""
     if key == KEY:
         print("set-point %d" % value)
 
@@ -28,4 +28,4 @@ async def main(cluster):
             if not result:
                 print("not raised:", result)
         was_up = is_up
-        await asyncio.sleep(0.02)  # by then, the contact does not bounce any more
+        await asyncio.sleep(0.02)  # debounce the button

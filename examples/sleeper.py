@@ -1,4 +1,4 @@
-"""A display on a battery: it wakes up, shows the present value, and sleeps again.
+"""A battery-powered display: it wakes up, shows the current value, and goes back to sleep.
 
 Only a learner may sleep: a sleeping voter would be missing from the quorum, so the firmware rejects
 that. A new node joins as a learner, and is only promoted after it has been up for a minute

@@ -1,7 +1,7 @@
-"""A sensor with standby: one node measures for all. If it fails, another node takes over.
+"""A sensor with hot standby: one node measures for all, and another takes over if it fails.
 
-The leader measures, and writes the value for all nodes. The others print a warning if the value is
-too old.
+The leader measures and writes the value to the store. The other nodes print a warning if the value
+is stale.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ OLD_MS = 5000
 
 
 def measure():
-    """A made-up temperature, in hundredths of a degree."""
+    """Return a fake temperature, in hundredths of a degree."""
     return 2100 + time.ticks_ms() % 100
 
 

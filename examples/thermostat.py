@@ -1,7 +1,7 @@
 """One thermostat for the whole house: each board heats its room to the same temperature.
 
-Turn the knob of any board to set the temperature. A lamp stands for the heater of each board. If a
-node loses contact to the others, it continues with the last temperature that was set.
+Turn the knob of any board to set the temperature. A lamp represents each board's heater. A node
+that loses contact with the others keeps using the last temperature that was set.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from onewire import OneWire
 
 from raftnow.raft.message import STALE
 
-HEATER, SENSOR, KNOB = 2, 4, 34  # pins; only some pins can measure a knob while Wi-Fi is on
+HEATER, SENSOR, KNOB = 2, 4, 34  # GPIOs; only some ADC pins work while Wi-Fi is on
 GOAL = 0  # key in the store
 COLDEST, WARMEST = 10, 30  # degrees at the two ends of the knob
 MEASURES_S = 1
@@ -28,11 +28,11 @@ async def main(cluster):
         while True:
             sensor.convert_temp()
             await asyncio.sleep(MEASURES_S)
-            wish = COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
-            if wish != before:  # the knob was turned, or this board has just started
+            target = COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
+            if target != before:  # the knob was turned, or this board has just started
                 if before is not None:
-                    await cluster.set(GOAL, wish)
-                before = wish
+                    await cluster.set(GOAL, target)
+                before = target
             heater.value(sensor.read_temp(rom) < await cluster.get(GOAL, STALE))
-    finally:  # the app is replaced, or has failed
+    finally:  # the app was replaced or has failed
         heater.off()

@@ -1,1 +1,1 @@
-"""What runs on a board: `start` sets it up, and `node` is its main loop."""
+"""The firmware of a node: `start` initialises it, `node` is its main loop, `cluster` its API."""

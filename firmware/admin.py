@@ -1,12 +1,12 @@
-"""The codes in admin requests (ADMIN_REQUEST), polls (POLL) and their results.
+"""Codes used in admin requests (ADMIN_REQUEST), polls (POLL) and their results.
 
-The core's codec encodes these frames, and does not know what the codes mean. `firmware.requests`
-handles them, and `firmware.admin_names` describes them.
+The core's codec encodes these frames, but treats the codes as opaque. `firmware.requests` handles
+them, and `firmware.admin_names` describes them.
 """
 
 from raftnow.raft.message import const
 
-# What a POLL asks for.
+# The parts of a node's state that a POLL can request.
 STORE = const(0)  # the state machine's snapshot
 MEMBERS = const(1)
 COUNTS = const(2)  # firmware.health.counts
@@ -14,10 +14,10 @@ NEIGHBOURS = const(3)  # firmware.radio.neighbours
 WEAR = const(4)  # firmware.health.counts
 APP_STATUS = const(5)  # firmware.apps.current
 GATEWAY_STATUS = const(6)  # firmware.gateway.gateway
-APP_CHUNKS = const(7)  # the APP_CHUNK of app `request` that begins at `offset`
-FIRMWARE = const(8)  # which sources it was made from (firmware.apps.patches)
+APP_CHUNKS = const(7)  # the APP_CHUNK of app `request` that starts at `offset`
+FIRMWARE = const(8)  # patch number and source hashes (firmware.apps.patches)
 
-# What an ADMIN_REQUEST asks the leader to do.
+# The operations that an ADMIN_REQUEST asks the leader to perform.
 ADMIN_TRANSFER = const(1)
 ADMIN_REMOVE = const(2)
 ADMIN_PROMOTE = const(3)
@@ -27,10 +27,10 @@ ADMIN_RUN = const(6)
 ADMIN_FAILS = const(7)
 ADMIN_PATCH = const(8)
 ADMIN_GATEWAY_REPORT = const(9)
-ADMIN_RESTART = const(10)  # this one goes to any node
+ADMIN_RESTART = const(10)  # handled by any node, not only the leader
 
-# Why an ADMIN_REQUEST or a FAULT was rejected. These share one range with the results in
-# raft.message.
+# Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
+# codes in raft.message.
 NOT_A_VOTER = const(26)
 BAD_ADMIN_REQUEST = const(27)
 BAD_CHANGE = const(29)

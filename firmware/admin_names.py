@@ -1,4 +1,4 @@
-"""Descriptions of the codes in `firmware.admin`, for people. Boards do not load this."""
+"""Human-readable descriptions of the codes in `firmware.admin`. Not loaded on boards."""
 
 from raftnow.firmware import admin
 from raftnow.raft.results import RESULT_TEXTS
@@ -9,14 +9,14 @@ ADMIN_TEXTS = {
     admin.ADMIN_PROMOTE: "make the node a voter",
     admin.ADMIN_DEMOTE: "make the node a learner",
     admin.ADMIN_MOVE: "move the cluster to that channel",
-    admin.ADMIN_RUN: "have all nodes run that app",
-    admin.ADMIN_FAILS: "take back an app that fails on most nodes",
-    admin.ADMIN_PATCH: "have all nodes take that patch",
-    admin.ADMIN_GATEWAY_REPORT: "note that the sender can be the MQTT gateway",
+    admin.ADMIN_RUN: "run that app on all nodes",
+    admin.ADMIN_FAILS: "roll back an app that fails on most nodes",
+    admin.ADMIN_PATCH: "install that patch on all nodes",
+    admin.ADMIN_GATEWAY_REPORT: "report that the sender can be the MQTT gateway",
     admin.ADMIN_RESTART: "restart with that patch",
 }
 
-# What the field `argument` of each ADMIN_REQUEST holds.
+# The meaning of the `argument` field for each operation.
 ADMIN_ARGUMENTS = {
     admin.ADMIN_TRANSFER: "node id",
     admin.ADMIN_REMOVE: "node id",
@@ -44,12 +44,12 @@ PART_TEXTS = {
 
 # Every code that a RESULT frame can carry.
 ALL_RESULT_TEXTS = RESULT_TEXTS | {
-    admin.NOT_A_VOTER: "rejected: that node is no voter that could take over",
-    admin.BAD_ADMIN_REQUEST: "rejected: this firmware does not know the admin request",
+    admin.NOT_A_VOTER: "rejected: that node is not a voter that could become leader",
+    admin.BAD_ADMIN_REQUEST: "rejected: this firmware does not support the admin request",
     admin.BAD_CHANGE: (
         "rejected: the node is not a member or already has that role, or there would be too many"
         " voters, or too few voters that are reachable: see 'raftnow status'"
     ),
-    admin.NOT_NOW: "rejected: the members are changing already, or the leader is new: try again",
-    admin.NO_FAULTS: "rejected: write faults = true into the cluster file, and flash the boards",
+    admin.NOT_NOW: "rejected: a membership change is in progress, or the leader is new: try again",
+    admin.NO_FAULTS: "rejected: set faults = true in the cluster file, and flash the boards",
 }

@@ -1,16 +1,16 @@
-"""Milliseconds since boot that never wrap, from ticks that wrap at 2**30 (12.4 days).
+"""A millisecond clock that never wraps, built on ticks that wrap at 2**30 (12.4 days).
 
-From then on the time is no small integer, so each calculation with it allocates. That is garbage,
-not a leak: an idle follower makes about half as much again. We accept it. With times that wrap,
-every deadline in the core would need ticks arithmetic, and one plain comparison could break a
-lease; a planned restart would interrupt the app.
+After 2**30 ms, the time no longer fits in a small integer, so arithmetic on it allocates. That is
+garbage, not a leak: an idle follower allocates about 50% more. We accept this cost. With a wrapping
+time, every deadline in the core would need ticks arithmetic, and a single plain comparison could
+break a lease; a scheduled restart would interrupt the app.
 """
 
 import time
 
 
 class MonotonicClock:
-    """Call `now_ms` at least every 6 days, before the ticks have counted half of their range."""
+    """Milliseconds since boot. Call `now_ms` at least every 6 days, half the ticks period."""
 
     def __init__(self):
         self._last = time.ticks_ms()

@@ -1,40 +1,40 @@
-"""One clock for all nodes: each heartbeat (AppendEntries) carries the leader's time.
+"""The cluster clock, which is synchronised by the leader's time in each heartbeat (AppendEntries).
 
-A heartbeat arrives late, because it takes time on the air and may have to wait, but never early. So
-the least delayed one of the last few counts. A node that becomes leader continues with the time
-that it has. This is not the time of day: it starts when the cluster starts, and again after all
-nodes were off at once.
+Queueing and transmission delay a heartbeat, but it never arrives early. So a follower synchronises
+to the least delayed of the last few. A new leader continues from its own estimate. Cluster time is
+not the time of day: it starts when the cluster starts, and restarts if all nodes were off at the
+same time.
 """
 
 from raftnow.raft.message import const
 
-_MASK = const(0x3FFFFFFF)  # it counts to 2**30 ms (12.4 days) and starts again, as time.ticks_ms()
+_MASK = const(0x3FFFFFFF)  # wraps at 2**30 ms (12.4 days), like time.ticks_ms()
 _HALF = const(0x20000000)
-_JUMP_MS = const(1000)  # a larger difference means that the leader's clock is a different one
-_BEATS = const(4)  # heartbeats of which the least delayed one counts
-LATE_MS = const(10)  # the delay of that one, at most
+_JUMP_MS = const(1000)  # a larger difference means that the leader has a new time base
+_BEATS = const(4)  # number of heartbeats from which the least delayed one is chosen
+LATE_MS = const(10)  # assumed upper bound on that heartbeat's delay
 
 
 def difference(a, b):
-    """Milliseconds by which the time `a` is later than `b`; negative if it is earlier."""
+    """Return the signed difference `a - b` of two cluster times in ms, allowing for wraparound."""
     return ((a - b + _HALF) & _MASK) - _HALF
 
 
 class ClusterClock:
-    """`now_ms` is always the node's own clock: milliseconds that never wrap."""
+    """A node's estimate of cluster time. `now_ms` is always local time, which never wraps."""
 
     def __init__(self):
-        self._offset_ms = 0  # cluster's time minus the node's own clock
+        self._offset_ms = 0  # cluster time minus local time
         self._beats = 0  # heartbeats since the offset was last set
-        self._least_late_ms = 0  # of these: how far the least delayed one is behind our time
+        self._least_late_ms = 0  # smallest delay among those heartbeats, by our estimate
         self._set_ms = None
 
     def at(self, now_ms):
-        """The cluster's time: milliseconds below 2**30."""
+        """Return the cluster time at local time `now_ms`, in ms modulo 2**30."""
         return (now_ms + self._offset_ms) & _MASK
 
     def on_heartbeat(self, leader_ms, now_ms):
-        """A heartbeat has arrived, which the leader sent when its cluster time was `leader_ms`."""
+        """Synchronise to a heartbeat that the leader sent at cluster time `leader_ms`."""
         late_ms = difference(self.at(now_ms), leader_ms)
         if self._set_ms is None or not -_JUMP_MS < late_ms < _JUMP_MS:
             self._least_late_ms = late_ms
@@ -48,7 +48,7 @@ class ClusterClock:
         self._set_ms = now_ms
 
     def error_ms(self, now_ms, drift_percent):
-        """How far `at` may be from the leader's time; None if no leader was ever heard."""
+        """Return the error bound of `at` in ms, or None before the first heartbeat."""
         if self._set_ms is None:
             return None
         return LATE_MS + (now_ms - self._set_ms) * drift_percent // 100 + 1

@@ -1,4 +1,4 @@
-"""The settings that only a collector has: how it reaches the host, and how it finds the cluster."""
+"""Collector-only settings: the link to the host, and how to discover the cluster."""
 
 from binascii import unhexlify
 
@@ -6,17 +6,26 @@ from raftnow.firmware.config_values import ConfigError, pop_choice, pop_int, pop
 from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import const
 
-_GENERATIONS = const(8)  # after more recoveries of the cluster, this config is too old
+_GENERATIONS = const(8)  # a cluster that was recovered more often needs a new collector config
 LINKS = ("access point", "station", "serial")
 
 
 class CollectorSettings:
-    """`link`: one of LINKS; `ssid`, `password`: of the network that it makes or joins; `clusters`:
-    the hashes of the cluster's network names, oldest generation first; `discovery_key`: 32 bytes,
-    for finding the nodes and recognising clients (raft.auth); `secret_number`; `udp_host`,
-    `udp_port`: where it listens.
+    """The validated settings of a collector.
 
-    Removes the settings that it knows from `values`. Raises ConfigError.
+    Args:
+        values: The config's settings. Those that belong to a collector are popped.
+
+    Attributes:
+        link: How the collector connects to the host: one of LINKS.
+        ssid, password: The Wi-Fi network that it creates or joins.
+        clusters: The hashes of the cluster's network names, oldest generation first.
+        discovery_key: 32 bytes, used to discover nodes and authenticate clients (raft.auth).
+        secret_number: The number of the cluster secret (0..15).
+        udp_host, udp_port: The address to listen on.
+
+    Raises:
+        ConfigError: A setting is missing or invalid.
     """
 
     def __init__(self, values):
@@ -35,9 +44,9 @@ class CollectorSettings:
         except (ValueError, TypeError):
             self.discovery_key = b""
         if len(self.discovery_key) != 32:
-            raise ConfigError("discovery_key is 32 bytes in hexadecimal digits")
+            raise ConfigError("discovery_key must be 32 bytes in hexadecimal digits")
         self.secret_number = pop_int(values, "secret_number", 0, 15, 0)
         self.udp_host = pop_string(values, "udp_host", 1, 63, "0.0.0.0")
         if " " in self.udp_host:
-            raise ConfigError("udp_host is the address to listen at, like 0.0.0.0")
+            raise ConfigError("udp_host must be the address to listen on, like 0.0.0.0")
         self.udp_port = pop_int(values, "udp_port", 1, 65535, 5310)

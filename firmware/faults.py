@@ -1,11 +1,11 @@
-"""Fault injection: a client makes a node lose frames, pause or restart, to test the cluster.
+"""Fault injection: a client makes a node drop frames, pause or restart, to test the cluster.
 
-Only nodes with `faults` in their config have this. `FaultyRadio` replaces the radio for the driver,
-and drops frames. Each fault ends when its time is over, even if the client is gone, and a restart
-ends all. Frames about faults always get through, in both directions: a client can always heal the
-node.
+It is enabled only on nodes with `faults` in their config. `FaultyRadio` wraps the driver's radio
+and drops frames. Each fault expires after its duration, even if the client has gone away, and a
+restart clears all faults. Frames that control faults are never dropped in either direction, so a
+client can always heal the node.
 
-Data of a FAULT (raft.wire): amount u16, duration u16 in seconds, then ids of nodes.
+The payload of a FAULT (raft.wire) is: amount u16, duration in seconds u16, then node ids.
 """
 
 from struct import pack, unpack_from
@@ -15,38 +15,42 @@ from raftnow.raft import message as codes
 from raftnow.raft.message import const
 from raftnow.raft.wire import HEADER_SIZE
 
-HEAL = const(0)  # end all faults
-MUTE = const(1)  # the node loses `amount` percent of what it sends
-DEAFEN = const(2)  # it loses `amount` percent of what it hears from these nodes; no ids: from all
-PAUSE = const(3)  # it stops for `amount` ms, while its clock continues
+HEAL = const(0)  # clear all faults
+MUTE = const(1)  # drop `amount` percent of outgoing frames
+DEAFEN = const(2)  # drop `amount` percent of frames from the listed nodes, or from all if none
+PAUSE = const(3)  # stall for `amount` ms, while the clock keeps running
 REBOOT = const(4)
-STEP_DOWN = const(5)  # a leader becomes a follower, and lets others be elected
-TIME_OUT = const(6)  # its election timer expires in `amount` ms
+STEP_DOWN = const(5)  # a leader becomes a follower and lets the others campaign first
+TIME_OUT = const(6)  # make the election timer expire in `amount` ms
 
 LASTS_MAX_S = const(600)
 _HEAD = const(4)
-_ANSWER_MS = const(30)  # for the radio to send the answer
+_ANSWER_MS = const(30)  # time for the radio to send the reply
 
 
 def body(amount, lasts_s, members=()):
-    """The data of a FAULT. Raises ValueError if a number is out of range."""
+    """Encode the payload of a FAULT. Raises ValueError if a number is out of range."""
     if not 0 <= amount <= 0xFFFF or not 0 < lasts_s <= LASTS_MAX_S:
-        raise ValueError("a fault lasts 1 to %d seconds, its amount is 0..65535" % LASTS_MAX_S)
+        raise ValueError("a fault must last 1 to %d seconds, with amount 0..65535" % LASTS_MAX_S)
     return pack("<HH", amount, lasts_s) + bytes(members)
 
 
 def step_down(raft):
-    """Make the leader `raft` a follower that lets the others campaign first."""
+    """Make the leader step down, and delay its next campaign so that another node wins."""
     raft.become_follower(raft.term, codes.NOBODY)
     raft.postpone_election(raft.now_ms + 2 * raft.settings.election_max_ms)
 
 
 class FaultyRadio:
-    """Wraps `radio`, a firmware.radio.espnow.EspNowRadio or a simulated one.
+    """A radio wrapper that injects faults.
 
-    `clock_ms()`: milliseconds that never wrap; `random_below(n)`; `sleep_ms(n)`: stop the node for
-    so long; `restart(why)`: reset the chip; `pause_max_ms`: in a longer pause, the watchdog would
-    restart the board.
+    Args:
+        radio: A firmware.radio.espnow.EspNowRadio, or a simulated radio.
+        clock_ms: Returns the time in milliseconds, and never wraps.
+        random_below: `random_below(n)` returns a random integer from 0 to n - 1.
+        sleep_ms: `sleep_ms(n)` stalls the node for n ms.
+        restart: `restart(reason)` resets the chip.
+        pause_max_ms: The longest pause that does not trigger the watchdog.
     """
 
     def __init__(self, radio, clock_ms, random_below, sleep_ms, restart, pause_max_ms):
@@ -59,37 +63,36 @@ class FaultyRadio:
         self.frame = radio.frame
         self._mute = (0, 0)  # (percent, until ms)
         self._deaf = {}  # {id (NOBODY: all): (percent, until ms)}
-        self._next = None  # a function: pause or restart, once the client has its answer
-        self._answered = False  # the client has its answer
+        self._next = None  # a pause or restart, deferred until the reply has been sent
+        self._answered = False  # the reply has been sent
 
     def __getattr__(self, name):
         return getattr(self._radio, name)
 
     def inject(self, raft, message):
-        """Begin the fault that the FAULT `message` asks for. Returns the result for the client (of
-        raft.message)."""
+        """Start the fault that the FAULT `message` requests, and return the result code."""
         if len(message.data) < _HEAD:
             return admin.BAD_ADMIN_REQUEST
         amount, lasts_s = unpack_from("<HH", message.data)
         until_ms = self._clock_ms() + 1000 * min(lasts_s, LASTS_MAX_S)
-        what = message.operation
-        if what == HEAL:
+        operation = message.operation
+        if operation == HEAL:
             self._mute = (0, 0)
             self._deaf.clear()
-        elif what == MUTE:
+        elif operation == MUTE:
             self._mute = (amount, until_ms)
-        elif what == DEAFEN:
+        elif operation == DEAFEN:
             for member in message.data[_HEAD:] or (codes.NOBODY,):
                 self._deaf[member] = (amount, until_ms)
-        elif what == PAUSE:
+        elif operation == PAUSE:
             self._next = lambda: self._sleep_ms(min(amount, self._pause_max_ms))
-        elif what == REBOOT:
+        elif operation == REBOOT:
             self._next = self._reboot
-        elif what == STEP_DOWN:
+        elif operation == STEP_DOWN:
             if raft.role != codes.LEADER:
                 return codes.NO_LEADER
             step_down(raft)
-        elif what == TIME_OUT:
+        elif operation == TIME_OUT:
             raft.set_election_timer(amount)
         else:
             return admin.BAD_ADMIN_REQUEST
@@ -97,12 +100,12 @@ class FaultyRadio:
 
     def _reboot(self):
         self._sleep_ms(_ANSWER_MS)
-        self._restart("a client has asked for it")
+        self._restart("requested by a client")
 
-    # The radio, for the driver.
+    # The Radio interface, used by the driver.
 
     def receive(self):
-        """As `Radio.receive`, without the frames that the node loses."""
+        """Receive like `Radio.receive`, but skip the frames that a fault drops."""
         if self._answered:
             self._answered = False
             act, self._next = self._next, None
@@ -123,7 +126,7 @@ class FaultyRadio:
         return True
 
     def send(self, frame):
-        """As `Radio.send`. Frames that the node loses count as sent."""
+        """Send like `Radio.send`. A dropped frame is reported as sent."""
         kind, dst = frame[1], frame[5]
         if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.RESULT):
             self._answered = self._next is not None and kind == codes.RESULT
@@ -132,7 +135,7 @@ class FaultyRadio:
         return self._radio.send(frame)
 
     def _is_lost(self, fault):
-        """True if this frame is lost by `fault`: (percent, until ms) or None."""
+        """Decide whether `fault`, which is (percent, until ms) or None, drops this frame."""
         if fault is None or not fault[0] or self._clock_ms() >= fault[1]:
             return False
         return self._random_below(100) < fault[0]

@@ -1,4 +1,4 @@
-"""The LED shows what a board does: each state has a pattern that repeats every two seconds."""
+"""The status LED. Each state has a blink pattern that repeats every two seconds."""
 
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -6,22 +6,21 @@ from raftnow.raft.message import const
 STEP_MS = const(125)
 STEPS = const(16)
 
-# In each pattern, a bit for each step, the lowest one first.
+# A pattern has one bit per step, least significant bit first.
 _LEADS = const(0xFFFF)
 _FOLLOWS = const(0x0001)
 _CAMPAIGNS = const(0x5555)
 _ALONE = const(0x0005)
 PATTERNS = (
-    ("leads", _LEADS),
+    ("is the leader", _LEADS),
     ("follows a leader", _FOLLOWS),
-    ("seeks votes", _CAMPAIGNS),
-    ("hears no leader, or is no member", _ALONE),
+    ("campaigns", _CAMPAIGNS),
+    ("has no leader, or is not a member", _ALONE),
 )
 
 
 def pattern_of(raft, is_participating):
-    """The pattern for a `raft.core.Raft`; `is_participating`: False if it may not vote or follow
-    yet."""
+    """Return the pattern for `raft`. `is_participating` is False until the node has joined."""
     if not is_participating or raft.configuration.find(raft.id)[1] not in (
         codes.VOTER,
         codes.LEARNER,
@@ -35,12 +34,12 @@ def pattern_of(raft, is_participating):
 
 
 def is_on(pattern, now_ms):
-    """True if `pattern` has the LED on at `now_ms`."""
+    """Return True if `pattern` lights the LED at `now_ms`."""
     return pattern >> now_ms // STEP_MS % STEPS & 1 == 1
 
 
 class Led:
-    """`switch(on)` switches the LED."""
+    """The status LED, which is driven by calling `switch(on)`."""
 
     def __init__(self, switch):
         self._switch = switch
@@ -48,8 +47,7 @@ class Led:
         self._on = None
 
     def show(self, raft, joining, now_ms):
-        """Show the state of `raft` and `joining` (a firmware.membership.join.Joining), if it is
-        time. Call this often."""
+        """Update the LED from the state of `raft` and `joining`. Call at least every STEP_MS."""
         step = now_ms // STEP_MS
         if step == self._step:
             return
@@ -60,5 +58,5 @@ class Led:
             self._switch(on)
 
     def off(self):
-        """Switch it off for good."""
+        """Switch the LED off at shutdown."""
         self._switch(False)

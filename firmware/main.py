@@ -1,4 +1,4 @@
-"""MicroPython runs this after boot.py, as /main.py: it starts the firmware."""
+"""The firmware's entry point, which MicroPython runs as /main.py after boot.py."""
 
 
 def collect(config):

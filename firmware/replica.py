@@ -1,7 +1,7 @@
-"""The node's replica, for code that runs between two steps of the driver: apps and the gateway.
+"""The node's replica, as used by code that runs between two driver steps: apps and the gateway.
 
-The driver runs the core only when a frame has arrived or a timer is due. Each method here that
-changes the core also wakes the driver, so that its next step saves and sends the change.
+The driver runs the core only when a frame arrives or a timer expires. So each method that changes
+the core also wakes the driver, whose next step persists and sends the change.
 """
 
 try:
@@ -42,22 +42,32 @@ class Replica:
         self.wake = wake
 
     def for_update(self) -> Raft:
-        """The core, for a caller that is about to change it. The next step handles the change."""
+        """Return the core to a caller that is about to change it, and wake the driver."""
         self.wake()
         return self.raft
 
     def propose(
         self, command: bytes, answer: Callable[[int, int, int], object], fence: bytes = b""
     ) -> None:
-        """Propose `command` for the log. `answer(code, index, term)` is called once.
-        `fence`: see raft.proposals.Proposals.propose."""
+        """Propose `command` for the log.
+
+        Args:
+            command: The encoded state machine command.
+            answer: `answer(code, index, term)` is called exactly once with the result.
+            fence: See raft.proposals.Proposals.propose.
+        """
         self.for_update().set_time(self.now_ms())
         self.proposals.propose(command, answer, fence)
 
     def read(self, done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
-        """Prepare a read of the state machine. `done(code)` is called once. If `code` is COMMITTED,
-        the state machine is as new as this call, but only within `done`
-        (raft.reads.ReadQueue.begin)."""
-        # A lease may have ended since the last step.
+        """Start a read of the state machine.
+
+        Args:
+            done: `done(code)` is called exactly once. If `code` is COMMITTED, the state machine is
+                at least as recent as this call, but only during `done`
+                (raft.reads.ReadQueue.begin).
+            level: The consistency level, LINEARIZABLE or LEASE.
+        """
+        # A lease may have expired since the last step.
         self.for_update().set_time(self.now_ms())
         self.reads.begin(done, level)

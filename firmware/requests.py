@@ -1,5 +1,4 @@
-"""Answers the requests of clients: polls for the node's state, admin requests, and faults to
-inject."""
+"""Handling of client requests: status polls, admin requests and fault injection."""
 
 from raftnow.firmware import admin
 from raftnow.firmware.health import counts
@@ -12,7 +11,7 @@ _CHANGES = {
     admin.ADMIN_PROMOTE: codes.VOTER,
     admin.ADMIN_DEMOTE: codes.LEARNER,
 }
-_LEADER_OPERATIONS = range(admin.ADMIN_REMOVE, admin.ADMIN_GATEWAY_REPORT + 1)  # to the leader
+_LEADER_OPERATIONS = range(admin.ADMIN_REMOVE, admin.ADMIN_GATEWAY_REPORT + 1)  # leader only
 
 
 class Requests:
@@ -52,22 +51,25 @@ class Requests:
         self._faults = faults
         self._storage = storage
         self._encode_counts = encode_counts
-        # the client whose admin request was accepted last, and that admin request's number
+        # Identifies the last accepted admin request and its client, to detect retransmissions.
         self._accepted = None
 
     def on_admin_request(self, message):
-        """Handle an ADMIN_REQUEST or a FAULT. ACCEPTED means that the change has begun. If that
-        answer gets lost, the client asks again: the change does not begin twice."""
+        """Handle an ADMIN_REQUEST or a FAULT, and reply if a client sent it.
+
+        ACCEPTED means that the change has started. If that reply is lost, the client retransmits
+        the request, which is not executed again.
+        """
         requester = (message.src, message.incarnation, message.epoch, message.request)
         code = codes.ACCEPTED if requester == self._accepted else self._handle(message)
         if message.src < codes.FIRST_CLIENT_ID:
-            return  # nodes expect no answer, and repeat the admin request if necessary
+            return  # nodes expect no reply, and repeat their request if necessary
         if code == codes.ACCEPTED:
             self._accepted = requester
         self._replica.proposals.send_result(requester, code, 0, 0)
 
     def _handle(self, message):
-        """Only the leader can change the cluster."""
+        """Execute the request and return its result code. Only the leader changes the cluster."""
         raft = self._replica.raft
         if message.type == codes.FAULT:
             return admin.NO_FAULTS if self._faults is None else self._faults.inject(raft, message)
@@ -108,7 +110,7 @@ class Requests:
         return codes.ACCEPTED
 
     def on_poll(self, message, now_ms):
-        """Answer a POLL at once, or as soon as the state machine is new enough for its level."""
+        """Answer a POLL as soon as the state machine is recent enough for its read level."""
         replica = self._replica
         dst, request, offset, part = message.src, message.request, message.offset, message.part
         if part == admin.APP_CHUNKS:

@@ -1,3 +1,3 @@
-"""Which sources this firmware was built from: tools.build fills in the hashes."""
+"""Hashes of the sources that this firmware was built from, filled in by tools.build."""
 
 HASHES = b""  # four bytes for each source file

@@ -1,4 +1,4 @@
-"""Starts the firmware: reads the config, then sets up the board as a member or a collector."""
+"""Firmware startup: read the config, then initialise the board as a node or a collector."""
 
 import gc
 import os
@@ -23,10 +23,15 @@ _APPS = ("app.py", "app.mpy")
 
 
 def start(collect):
-    """Set up this node in the role that its config says. `collect(config)` runs a collector.
+    """Initialise the board in its configured role.
 
-    Returns (`run`, None), where `run()` does not return. Or (None, why) if a restart would not
-    help: then the board stays at the prompt, where mpremote can reach it.
+    Args:
+        collect: `collect(config)` runs a collector.
+
+    Returns:
+        (run, None), where `run()` is the main loop and never returns. Or (None, reason) after an
+        error that a restart would not fix: the board then stays at the REPL, where mpremote can
+        reach it.
     """
     try:
         config = load()
@@ -42,13 +47,13 @@ def start(collect):
 
 
 def _run(node):
-    """Run the node, and beside it the app that this node is to run, if there is one."""
+    """Run the node forever, together with its current app if it has one."""
     replica, apps = node.driver.replica, node.driver.apps
     is_start = True
     try:
         while True:
             if apps.runs or _has_app():
-                # With asyncio, which only apps need.
+                # Imported late, because it loads asyncio, which only apps need.
                 from raftnow.firmware.apps.board_runner import BoardPlatform
 
                 BoardPlatform(node, replica, apps, is_start).run_until_replaced()
@@ -61,15 +66,22 @@ def _run(node):
 
 
 def start_node(config):
-    """Start this node as a member of the cluster; returns its `firmware.node.Node`. Raises
-    ConfigError if the LED's GPIO does not exist."""
+    """Create and start the node.
+
+    Returns:
+        Its firmware.node.Node.
+
+    Raises:
+        ConfigError: The LED's GPIO does not exist.
+        JournalDamaged: The journal cannot be used.
+    """
     led = None if config.led < 0 else Led(_light(config.led, config.led_low))
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     identity = ChipIdentity()
     channel = identity.channel() or config.channel
     radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
     faults = None
-    if config.faults:  # the driver then reaches the radio through it
+    if config.faults:  # wrap the driver's radio
         from raftnow.firmware.faults import FaultyRadio
 
         pause_max_ms = config.watchdog_s * 500
@@ -105,13 +117,15 @@ def start_node(config):
     driver.start()
     print("raftnow: node %d, up" % config.id)
     if driver.lost:
-        print("raftnow: this node does not vote until the leader lets it in:", driver.lost)
+        print("raftnow: this node does not vote until the leader admits it:", driver.lost)
     return node
 
 
 def _light(pin, is_low):
-    """A function that switches the LED at GPIO `pin`, which is off at first. `is_low`: the LED is
-    on while the pin is low. Raises ConfigError if there is no such GPIO."""
+    """Switch off the LED at GPIO `pin`, and return a function that switches it.
+
+    `is_low` means active low. Raises ConfigError if the GPIO does not exist.
+    """
     try:
         led = Pin(pin, Pin.OUT, value=is_low)
     except ValueError as error:
@@ -120,5 +134,5 @@ def _light(pin, is_low):
 
 
 def _has_app():
-    """True if this node has an app of its own (firmware.apps.board_runner)."""
+    """Return True if the board has a local app file (firmware.apps.board_runner)."""
     return any(name in os.listdir("/") for name in _APPS)

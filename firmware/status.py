@@ -1,4 +1,4 @@
-"""What a node reports about itself, in Status frames and in its acks."""
+"""The state that a node reports in Status frames and in its acks."""
 
 from raftnow.firmware.replica import Replica
 from raftnow.raft.message import EVERYONE, STATUS
@@ -6,7 +6,7 @@ from raftnow.raft.wire import FREE_IN_STATUS
 
 
 class Status:
-    """Reports on `replica`. `free_heap()` returns the free heap in bytes."""
+    """The status reporter for `replica`. `free_heap()` returns the free heap in bytes."""
 
     def __init__(self, replica: Replica, free_heap) -> None:
         self._replica = replica
@@ -15,11 +15,11 @@ class Status:
         self._digest_index = 0
 
     def heap_units(self) -> int:
-        """Free heap in units of 64 bytes, as frames carry it."""
+        """Return the free heap in units of 64 bytes, as frames carry it."""
         return min(self._free_heap() >> 6, 0xFFFF)
 
     def digest(self) -> int:
-        """Digest of the state machine at the applied index."""
+        """Return the digest of the state machine at the applied index."""
         replica = self._replica
         if self._digest_index != replica.raft.applied_index:
             self._digest_index = replica.raft.applied_index
@@ -27,24 +27,24 @@ class Status:
         return self._digest
 
     def uptime_s(self, now_ms: int) -> int:
-        """Seconds since the node has started."""
+        """Return the seconds since the node started."""
         return (now_ms - self._replica.started_ms) // 1000
 
     def announce(self, part: int, data: bytes, now_ms: int) -> None:
-        """Send `data` to everybody, without a Poll. This may be called between two steps."""
+        """Broadcast `data` as an unsolicited Status frame. May be called between two steps."""
         self._replica.wake()
         self.send(EVERYONE, 0, part, data, 0, now_ms)
 
     def send(
         self, dst: int, request: int, part: int, data: bytes, offset: int, now_ms: int
     ) -> None:
-        """Send a Status frame. Call this only within a step of the driver.
+        """Send a Status frame. Call this only within a driver step.
 
         Args:
-            dst: The id of the receiver, or EVERYONE.
-            request: The number of the Poll that this answers; 0 if there was none.
-            part: What `data` is: a part of firmware.admin.
-            data: The whole part. The frame carries as much as fits, from byte `offset` on.
+            dst: The receiver's id, or EVERYONE.
+            request: The request number of the Poll that this answers, or 0 if unsolicited.
+            part: What `data` is: one of the parts in firmware.admin.
+            data: The complete part. The frame carries as much as fits, starting at byte `offset`.
         """
         raft = self._replica.raft
         status = raft.outbox.add(STATUS, dst, raft.term)

@@ -83,7 +83,7 @@ _STATEMENTS = {
     "resets": "machine.reset()",
     "last": "pass",
 }
-_SIGNS = {"cancelled again": "app_grace", "has crashed again": "app_crash_loop"}
+_SIGNS = {"cancelled again": "app_grace", "has crashed repeatedly": "app_crash_loop"}
 
 
 def _after(target, name: str, watch: Callable) -> None:
@@ -305,7 +305,7 @@ class FuzzedWorld(AppWorld):
             facts = "the gateway of node %d has raised an exception" % self.failed_gateway
             raise self.violation("no node fails", facts)
         broker = self.broker
-        given_up = tuple(RESULT_TEXTS[code] for code in entities._AGAIN)
+        given_up = tuple(RESULT_TEXTS[code] for code in entities._RETRYABLE)
         for topic, text in broker.said:
             self.note("late_change", topic == _TOPIC + "result" and text.endswith(given_up))
         broker.said.clear()

@@ -1,1 +1,1 @@
-"""Apps of users, and patches to the firmware: how they get to all nodes by radio, and run."""
+"""User apps and firmware patches: deployment to all nodes by radio, and execution."""

@@ -1,15 +1,15 @@
-"""Apps on a board's flash that came by radio. Each is one file, named by its number.
+"""Flash storage for apps that were deployed by radio. Each app is one file, named by its number.
 
-The number is a part of the SHA-256 of what `raftnow app push` sends, which is all modules together:
+The number is derived from the SHA-256 of the bundle of modules that `raftnow app push` sends:
 
     "lamp 1234 rooms 567" newline | the .mpy file of lamp, which has `main` | the .mpy file of rooms
 
-Simulated nodes get the source files instead. The file has the chunks in the order in which they
-arrived by radio, so that none has to wait in memory, and none is written twice:
+Simulated nodes get source files instead. Chunks are stored in their order of arrival, so that none
+is buffered in memory or written twice:
 
     chunks, FREE_IN_APP_CHUNK bytes each | position of each chunk, u8 each | size of the app u16
 
-`files` is a firmware.storage.files.Files, or a simulated one.
+`files` is always a firmware.storage.files.Files, or a simulated one.
 """
 
 import errno
@@ -23,9 +23,9 @@ from raftnow.raft.wire import BODY_SIZES, FRAME_MAX, HEADER_SIZE, TAG_SIZE
 
 FREE_IN_APP_CHUNK = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
-READ_ERRORS = OSError, ValueError, IndexError  # the exceptions that reading a damaged file raises
-_FILES = "program."  # the number follows
-_NEW = _FILES + "new"  # an app that is not complete, or not checked yet
+READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
+_FILES = "program."  # file name prefix, followed by the number
+_NEW = _FILES + "new"  # an app that is incomplete or not yet verified
 _FOLDER = "/program"
 _MISSING = const(0xFF)
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
@@ -33,17 +33,17 @@ _IS_FILE = const(0x8000)
 
 
 def number_of(digest):
-    """The number of the app whose SHA-256 is `digest`; never 0."""
+    """Return the number of the app whose SHA-256 is `digest`. It is never 0."""
     return int.from_bytes(digest[:4], "little") % (COUNTER_LIMIT - 1) + 1
 
 
 def count_chunks(total):
-    """How many chunks an app of `total` bytes has."""
+    """Return the number of chunks in an app of `total` bytes."""
     return (total + FREE_IN_APP_CHUNK - 1) // FREE_IN_APP_CHUNK
 
 
 def numbers(files):
-    """The numbers of all apps on the flash."""
+    """Return the numbers of all apps in flash."""
     names = [name[len(_FILES) :] for name in files.names() if name.startswith(_FILES)]
     return [int(name) for name in names if name.isdigit()]
 
@@ -54,7 +54,7 @@ def remove(files, number):
 
 
 def is_intact(files, number):
-    """True if app `number` is there and undamaged. Deletes a damaged one. Takes some 100 ms."""
+    """Return True if app `number` exists and is intact; delete it if damaged. Takes ~100 ms."""
     if number not in numbers(files):
         return False
     if True in _check(files, _FILES + str(number), number):
@@ -64,8 +64,10 @@ def is_intact(files, number):
 
 
 def _check(files, name, number):
-    """A generator that checks if file `name` is app `number`. Reads a chunk with each `next`;
-    yields None until the result is known, then True or False."""
+    """Verify that file `name` holds app `number`, reading one chunk per iteration.
+
+    Yields None until the result is known, then True or False.
+    """
     try:
         app = AppFile(files, name)
         digest = sha256()
@@ -79,8 +81,11 @@ def _check(files, name, number):
 
 
 class Download:
-    """App `number`, of `total` bytes, while it arrives. Raises OSError if the flash is full or
-    the app too long; so does `take`."""
+    """A download in progress of app `number`, which has `total` bytes.
+
+    Raises:
+        OSError: The flash is full, or the app is too large.
+    """
 
     def __init__(self, files, number, total):
         if count_chunks(total) > APP_CHUNKS_MAX:
@@ -94,11 +99,11 @@ class Download:
         self._file = files.open(_NEW, "wb")
 
     def wanted(self):
-        """Offset of the first missing chunk."""
+        """Return the offset of the first missing chunk."""
         return bytes(self._slots).find(bytes([_MISSING])) * FREE_IN_APP_CHUNK
 
     def missing(self):
-        """Bytes with a bit for each chunk, which is 1 if the chunk is missing."""
+        """Return a bitmap in which the bits of missing chunks are set."""
         bits = bytearray((len(self._slots) + 7) // 8)
         for number, slot in enumerate(self._slots):
             if slot == _MISSING:
@@ -106,13 +111,19 @@ class Download:
         return bytes(bits)
 
     def lacks(self, offset):
-        """True if the chunk at `offset` is missing."""
+        """Return True if the chunk at `offset` is missing."""
         number = offset // FREE_IN_APP_CHUNK
         return number < len(self._slots) and self._slots[number] == _MISSING
 
     def take(self, offset, data):
-        """Save the chunk at `offset` if it is missing. Returns True if the app is complete now:
-        then `check` it."""
+        """Store the chunk at `offset`, unless it is a duplicate or malformed.
+
+        Returns:
+            True if this completes the app. The caller must then `check` it.
+
+        Raises:
+            OSError: The flash is full.
+        """
         size = min(FREE_IN_APP_CHUNK, self._total - offset)
         if size <= 0 or len(data) != size or offset % FREE_IN_APP_CHUNK or not self.lacks(offset):
             return False
@@ -128,14 +139,18 @@ class Download:
         return True
 
     def check(self):
-        """A generator that checks the complete app, a chunk with each `next`. Yields None until
-        the result is known; then True if the app can be used, False if it was deleted."""
-        for found in _check(self._files, _NEW, self._number):
-            if found:
+        """Verify the complete app, reading one chunk per iteration.
+
+        Yields:
+            None until the result is known. Then True if the app is ready for use, or False if it
+            was damaged and has been deleted.
+        """
+        for is_valid in _check(self._files, _NEW, self._number):
+            if is_valid:
                 self._files.rename(_NEW, _FILES + str(self._number))
-            elif found is not None:
+            elif is_valid is not None:
                 self.close()
-            yield found
+            yield is_valid
 
     def _write(self, data):
         """Write all of `data`. If the flash is full, use the reserve."""
@@ -150,7 +165,7 @@ class Download:
                 self._uses_reserve = True
 
     def close(self):
-        """Stop, and delete what has arrived."""
+        """Abort the download and delete the partial file."""
         try:
             self._file.close()
         except OSError:
@@ -158,12 +173,11 @@ class Download:
         self._files.remove(_NEW)
         if self._uses_reserve:
             for _ in self._files.keep_reserve():
-                pass  # all blocks at once, before the running app can take the space
+                pass  # reserve all blocks at once, before the running app can use the space
 
 
 class AppFile:
-    """An app on the flash, in file `name`. Raises OSError or ValueError if the file is missing
-    or damaged."""
+    """The app in file `name`. Raises OSError or ValueError if the file is missing or damaged."""
 
     def __init__(self, files, name):
         self._file = files.open(name, "rb")
@@ -176,7 +190,7 @@ class AppFile:
         self._slots = self._file.read(count_chunks(self.total))
 
     def read(self, at):
-        """The bytes from `at` to the end of that chunk."""
+        """Return the bytes from offset `at` to the end of its chunk."""
         start = at % FREE_IN_APP_CHUNK
         self._file.seek(self._slots[at // FREE_IN_APP_CHUNK] * FREE_IN_APP_CHUNK + start)
         return self._file.read(min(FREE_IN_APP_CHUNK - start, self.total - at))
@@ -186,14 +200,13 @@ class AppFile:
 
 
 def load(files, number):
-    """Open app `number`; returns an AppFile. Raises like that."""
+    """Open app `number` as an AppFile. Raises OSError or ValueError if that fails."""
     return AppFile(files, _FILES + str(number))
 
 
 def mount(files, number):
-    """Make the modules of app `number` importable. Returns their names, the one with `main`
-    first."""
-    import vfs  # not on a host
+    """Make the modules of app `number` importable, and return their names, main module first."""
+    import vfs  # not available on a host
 
     folder = AppFileSystem(load(files, number))
     vfs.mount(folder, _FOLDER)
@@ -214,15 +227,21 @@ def unmount():
 
 
 class AppFileSystem:
-    """A read-only file system with the modules of `app`, an AppFile. MicroPython calls the
-    methods. `names`: of the modules. Raises ValueError if the first line is damaged."""
+    """A read-only MicroPython VFS that serves the modules of `app`, an AppFile.
+
+    Attributes:
+        names: The module names.
+
+    Raises:
+        ValueError: The app's header line is damaged.
+    """
 
     def __init__(self, app):
         self._app = app
         head = self._app.read(0).split(b"\n")[0]
         words = str(head, "utf8").split()
         if not words or len(words) % 2:
-            raise ValueError("no names and sizes of modules")
+            raise ValueError("the app's header is invalid")
         self.names = words[::2]
         self._spans = {}
         at = len(head) + 1
@@ -247,7 +266,7 @@ class AppFileSystem:
 
 
 class _Module(io.IOBase):
-    """The open file of a module, for MicroPython's import."""
+    """An open module file, as read by MicroPython's import."""
 
     def __init__(self, app, at, end):
         self._app = app
@@ -255,7 +274,7 @@ class _Module(io.IOBase):
         self._end = end
 
     def readinto(self, buffer):
-        """Fill `buffer` completely, except at the end: MicroPython stops at a shorter read."""
+        """Fill `buffer` completely except at EOF: MicroPython treats a short read as EOF."""
         count = 0
         size = min(len(buffer), self._end - self._at)
         while count < size:

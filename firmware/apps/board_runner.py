@@ -1,6 +1,6 @@
-"""Runs an app on a board: the one that the cluster gave its nodes, or the board's own /app.py.
+"""The MicroPython platform for firmware.apps.runner, which defines the rules for running apps.
 
-The rules are in firmware.apps.runner. This module is their platform on MicroPython.
+It runs either the app that was deployed to the cluster, or the board's local /app.py.
 """
 
 import asyncio
@@ -17,9 +17,9 @@ from raftnow.firmware.apps.runner import GREEDY, POWER_FUNCTIONS, Platform, Run,
 from raftnow.firmware.health import supervisor
 from raftnow.raft.message import const
 
-_SLOW_MS = const(100)  # two heartbeats: if the app runs longer without `await`, it is warned
-_WARN_MS = const(10000)  # between two warnings
-_OURS = ("asyncio", "raftnow")  # modules that stay loaded
+_SLOW_MS = const(100)  # two heartbeats: warn if the app runs longer than this without `await`
+_WARN_MS = const(10000)  # minimum interval between warnings
+_FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 
 # The originals of the functions that are replaced while an app runs.
 _create_task = asyncio.create_task
@@ -28,24 +28,25 @@ _power_functions = {name: getattr(machine, name, None) for name in POWER_FUNCTIO
 
 
 class BoardPlatform(Platform):
-    """Runs the current app beside `node`, a firmware.node.Node.
+    """The platform that runs the current app alongside the node on a board.
 
     Args:
+        node: The firmware.node.Node.
         replica: The node's firmware.replica.Replica.
         apps: The node's firmware.apps.current.AppManager.
-        is_boot: True if this is the first app since the board has started.
+        is_boot: True if this is the first app since boot.
     """
 
     def __init__(self, node, replica, apps, is_boot: bool):
         self._node = node
         self._files = apps.files
-        self._modules = _others()
+        self._modules = _app_modules()
         self._is_mounted = False
         self._stopper: stopper.Stopper | None = None
         self._runner = Runner(replica, apps, self, supervisor.get_crashes(), is_boot)
 
     def run_until_replaced(self) -> None:
-        """Run the node and the app until another app has to run."""
+        """Run the node and the app until the app is replaced."""
         runner = self._runner
         self._keep_reserve()
         while not runner.is_replaced():
@@ -62,29 +63,29 @@ class BoardPlatform(Platform):
             app_files.unmount()
 
     def _run_tasks(self, run: Run) -> None:
-        """Run the event loop until the app has ended."""
+        """Run the event loop until the app terminates."""
         watch = self._stopper = stopper.Stopper(self._runner.restart_without_app)
         try:
             while True:
-                turns = self._alternate(run, watch)
+                main_task = self._alternate(run, watch)
                 try:
-                    _run_until_complete(_create_task(turns))
+                    _run_until_complete(_create_task(main_task))
                     return
                 except BaseException as error:  # from a callback, or an interrupt between tasks
                     if not (watch.is_running or watch.is_interrupting):
-                        raise  # an error of the node, or a person's Ctrl-C
+                        raise  # an error in the node, or the user's Ctrl-C
                     run.fail(error, self.classify(error))
                     watch.ends()
-                    turns.close()
+                    main_task.close()
         finally:
             watch.close()
             _replace(_create_task, _run_until_complete, _power_functions)
 
     async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
-        """Alternate between the node and the app. This task is not one of the app's."""
+        """Alternate between the node and the app. This task does not belong to the app."""
         warning = SlowWarning(self._runner.file)
         while True:
-            _go_home()
+            _chdir_root()
             if run.violation != GREEDY:  # sending needs the memory that the app still holds
                 self._node.step()
             if not self._runner.supervise():
@@ -104,7 +105,7 @@ class BoardPlatform(Platform):
         for _ in self._files.keep_reserve():
             self._node.step()
 
-    # The methods of Platform.
+    # The Platform interface.
 
     def load(self, number: int) -> list[str]:
         if not number:
@@ -121,7 +122,7 @@ class BoardPlatform(Platform):
 
     def close(self) -> bool:
         asyncio.new_event_loop()
-        for name in _others() - self._modules:
+        for name in _app_modules() - self._modules:
             del sys.modules[name]
         gc.collect()
         return not stopper.is_wifi_short()
@@ -140,7 +141,7 @@ class BoardPlatform(Platform):
             return None
         violation = self._stopper.acknowledge()
         if violation is None and stopper.is_ctrl_c(error):
-            raise error  # from a person
+            raise error  # the user's Ctrl-C
         return violation
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
@@ -152,7 +153,7 @@ class BoardPlatform(Platform):
         frames = []
         for line in text.getvalue().split("\n")[1:]:  # type: ignore[unknown to the stubs]
             if not line.startswith('  File "'):
-                break  # the message follows, which may look like anything
+                break  # the exception message follows, and may contain anything
             _, file, rest = line.split('"')
             frames.append((file, int(rest.split(",")[1].split()[1])))
         return frames
@@ -177,33 +178,34 @@ class BoardPlatform(Platform):
 
 
 def _reject_nested_loop(*arguments) -> None:
-    """As CPython does. The node's task would end in the inner loop, which might never return."""
+    """Reject a nested event loop, as CPython does: it might never return to the node's task."""
     raise RuntimeError("the event loop is already running: use await instead of asyncio.run")
 
 
 def _replace(create_task, run_until_complete, power_functions: dict) -> None:
-    """Install these functions where apps and asyncio itself look for them. On the ESP32, `machine`
-    is a Python module around the built-in one, so it can be changed."""
+    """Install these functions where apps and asyncio look them up.
+
+    On the ESP32, `machine` is a Python wrapper around the built-in module, so it can be patched.
+    """
     asyncio.create_task = asyncio.core.create_task = create_task  # type: ignore[not in the stubs]
     asyncio.core.run_until_complete = run_until_complete  # type: ignore[not in the stubs]
     for name, function in power_functions.items():
         setattr(machine, name, function)
-    sys.modules["umachine"] = machine  # this old name would import the built-in module
+    sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
 
 
-def _others():
-    """Names of the loaded modules that are not part of the firmware."""
-    return {name for name in sys.modules if name.split(".")[0] not in _OURS}
+def _app_modules():
+    """Return the names of the loaded modules that are not part of the firmware."""
+    return {name for name in sys.modules if name.split(".")[0] not in _FIRMWARE_MODULES}
 
 
-def _go_home():
-    """Go back to the root folder. The app may have changed the folder, and the firmware uses
-    relative paths."""
+def _chdir_root():
+    """Return to the root directory, in case the app left it: the firmware uses relative paths."""
     os.chdir("/")
 
 
 class SlowWarning:
-    """Prints a warning if app `name` runs for too long without `await`."""
+    """A rate-limited warning that app `name` runs for too long without `await`."""
 
     def __init__(self, name):
         self._name = name
@@ -211,7 +213,7 @@ class SlowWarning:
         self._warned_ms = None
 
     def check(self, began_ms):
-        """The app has run from `began_ms` (ticks) until now."""
+        """Warn if the app, which has been running since `began_ms` (ticks), took too long."""
         now_ms = time.ticks_ms()
         took_ms = time.ticks_diff(now_ms, began_ms)
         if took_ms < _SLOW_MS:
@@ -219,6 +221,6 @@ class SlowWarning:
         self.slowest_ms = max(self.slowest_ms, took_ms)
         if self._warned_ms is None or time.ticks_diff(now_ms, self._warned_ms) >= _WARN_MS:
             self._warned_ms = now_ms
-            text = "raftnow: %s held this node for %d ms: use await"
+            text = "raftnow: %s blocked this node for %d ms: use await"
             print(text % (self._name, self.slowest_ms))
             self.slowest_ms = 0

@@ -1,15 +1,15 @@
-"""Which app this node runs, and which patch to the firmware.
+"""Selection of the app and the firmware patch that this node runs.
 
-All nodes share the numbers of both (raft.sessions). The leader changes a number, and when that is
-committed, all nodes change their app. A node that was off does so when it has caught up and
-has all chunks (firmware.apps.deploy). The runner of apps reads `runs`, and reports:
+Their numbers are in the cluster metadata (raft.sessions). The leader proposes a new number, and all
+nodes switch apps once it is committed. A node that was offline switches when it has caught up and
+has all chunks (firmware.apps.deploy). The app runner reads `runs`, and reports back:
 
-    started -> (failed -> started)... -> works: it ran well for a minute, and stays
-                                      -> give_up: if most nodes report this, all return to the
-                                         app before
+    started -> (failed -> started)... -> mark_stable: no failure for a minute, so no rollback
+                                      -> give_up: if most nodes report this, all roll back to
+                                         the previous app
 
-A patch (firmware.apps.patches) arrives in the same way. A node uses it after its next restart.
-A client requests that for one node after another.
+A patch (firmware.apps.patches) is deployed in the same way, and takes effect at a node's next
+restart. A client requests those restarts one node at a time.
 """
 
 from struct import pack
@@ -22,23 +22,29 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import const
 from raftnow.raft.wire import FREE_IN_STATUS
 
-# Numbers of four apps: the one that runs here, the one that the cluster runs, the one before,
-# the one that arrives. Then seconds since the change; free KB if they are too few, else 0; how many
-# bytes of bits for missing chunks follow.
+# Header of an app status. Four app numbers: this node's, the cluster's, the previous one, and the
+# one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
+# else 0; length in bytes of the bitmap of missing chunks that follows.
 HEAD = "<IIIIIHB"
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
 _REPORTS = const(30)
 _ANSWER_MS = const(100)
-_TRIAL_MS = const(30_000)  # a client waits longer than this for a node to come back
+_TRIAL_MS = const(30_000)  # clients wait longer than this for a restarted node
 
 
 class AppManager:
-    """App and patch of one node. `replica`: a firmware.replica.Replica; `status`: a
-    firmware.status.Status; `files`: a firmware.storage.files.Files; `numbers`: a
-    firmware.storage.nvs.NvsIntegers; `restart(why)`: reset the chip.
+    """The manager of one node's app and patch.
 
-    `runs`: number of the app that this node has to run, 0 if the cluster has given it none.
+    Args:
+        replica: A firmware.replica.Replica.
+        status: A firmware.status.Status.
+        files: A firmware.storage.files.Files.
+        numbers: A firmware.storage.nvs.NvsIntegers.
+        restart: `restart(reason)` resets the chip.
+
+    Attributes:
+        runs: The number of the app that this node must run, or 0 if none was deployed.
     """
 
     def __init__(self, replica, status, files, numbers, restart):
@@ -47,7 +53,7 @@ class AppManager:
         self.files = files
         self._numbers = numbers
         self._restart = restart
-        self._deployment = None  # made when it is first needed
+        self._deployment = None  # created on first use
         self.runs = numbers.get(nvs.APP)
         if self.runs:
             from raftnow.firmware.apps import app_files
@@ -55,20 +61,20 @@ class AppManager:
             if not app_files.is_intact(files, self.runs):
                 self.runs = 0
         self._since_ms = replica.now_ms()
-        self._module = ""  # name of the module that runs, empty if none does
-        self._error = b""  # what went wrong with it
-        self.rollback_error = b""  # what went wrong with the newer app that was given up
-        self._reports_left = 0  # how often to report to the leader that the app fails here
+        self._module = ""  # name of the running module, or empty
+        self._error = b""  # its last error
+        self.rollback_error = b""  # the error of the newer app that was rolled back
+        self._reports_left = 0  # remaining failure reports to send to the leader
         self._report_ms = 0
-        self._failed_nodes = []  # leader: nodes that report a failure
+        self._failed_nodes = []  # leader only: nodes that have reported a failure
         patch = numbers.get(nvs.PATCH)
         self._patch = abs(patch)  # the patch for the next start
         self._is_on_trial = patch > 0 and patch != numbers.get(nvs.GOOD_PATCH)
-        self._restart_ms = 0  # when to restart for a patch, 0: no restart was requested
-        self._restart_with = 0  # number of that patch, which this node must have first
+        self._restart_ms = 0  # when to restart for a patch; 0 if no restart was requested
+        self._restart_with = 0  # number of that patch, which must be downloaded first
 
     def tick(self, now_ms):
-        """Do what is due; return when there is more to do."""
+        """Switch apps, download and report as needed. Return the next deadline (ms)."""
         raft = self._replica.raft
         metadata = raft.sessions.metadata
         app, before, patch = metadata[APP], metadata[PREVIOUS_APP], metadata[PATCH]
@@ -88,9 +94,9 @@ class AppManager:
         due_ms = now_ms + _RARELY_MS
         if self._restart_ms and self._patch == self._restart_with:
             if now_ms >= self._restart_ms:
-                # Try it again, even if it has failed before.
+                # Retry the patch even if it has failed before.
                 self._numbers.set(nvs.PATCH, self._patch)
-                self._restart("to take patch %d" % self._patch)
+                self._restart("to apply patch %d" % self._patch)
             due_ms = self._restart_ms
         if self._reports_left:
             due_ms = min(due_ms, self._report_failure(raft, now_ms))
@@ -99,7 +105,7 @@ class AppManager:
         return min(due_ms, self._deployment.tick(missing, now_ms))
 
     def deployment(self):
-        """The firmware.apps.deploy.Deployment of this node."""
+        """Return this node's firmware.apps.deploy.Deployment, creating it on first use."""
         if self._deployment is None:
             from raftnow.firmware.apps.deploy import Deployment
 
@@ -113,7 +119,7 @@ class AppManager:
 
     def _change(self, app, before, now_ms):
         self._numbers.set(nvs.APP, app)
-        # `app` and `before` are the same only after the leader has given up a newer app.
+        # `app` equals `before` only after the leader has rolled back a newer app.
         self.rollback_error = self._error if app == before else b""
         self._error = b""
         self.runs = app
@@ -123,28 +129,33 @@ class AppManager:
         self.deployment().remove_old()
 
     def is_outdated(self) -> bool:
-        """True if the cluster runs another app than this node, which is still fetching it."""
+        """Return True if this node is still downloading the cluster's current app."""
         return self._replica.raft.sessions.metadata[APP] != self.runs
 
-    # What the runner of apps reports.
+    # Reports from the app runner.
 
     def started(self, module):
-        """`module` runs from now on, without errors so far. Empty: no app runs."""
+        """Record that `module` is running without errors. An empty name means no app."""
         self._module = module
         if self._error:
             self.failed("")
 
     def failed(self, text):
-        """The app has failed with the error `text`. Tells everybody now, and each client that asks
-        later. Cuts `text` to fit into a frame. Empty: the error is over."""
+        """Record the app's error `text`, truncated to fit in a frame. An empty text clears it.
+
+        The error is broadcast now, and included in the answer to later polls.
+        """
         self._error = text.replace("\n", " ").encode()[:FREE_IN_STATUS]
         now_ms = self._replica.now_ms()
         self._status.announce(admin.APP_STATUS, self.status(now_ms), now_ms)
 
     def status(self, now_ms):
-        """The answer to a POLL for APP_STATUS: HEAD, the bits of missing chunks, the name of the
-        module that runs, a newline, and its error. If a newer app was rolled back, another newline
-        and the error of that app follow. Both errors are cut to fit into one frame."""
+        """Return the answer to a POLL for APP_STATUS.
+
+        It consists of HEAD, the bitmap of missing chunks, the name of the running module, a
+        newline, and its error. After a rollback, another newline and the error of the rolled-back
+        app follow. Both errors are truncated to fit in one frame.
+        """
         deployment = self._deployment
         coming, missing, free_kb = (0, b"", 0) if deployment is None else deployment.progress()
         metadata = self._replica.raft.sessions.metadata
@@ -154,20 +165,19 @@ class AppManager:
         head += missing + self._module.encode() + b"\n"
         text = self._error
         if self.rollback_error:
-            # The newer error matters more. The older one keeps enough for its file and line.
+            # The newer app's error has priority. The other keeps enough for its file and line.
             free = max(0, FREE_IN_STATUS - len(head) - 1)
             text = text[: max(free // 4, free - len(self.rollback_error))]
             text += b"\n" + self.rollback_error
         return (head + text)[:FREE_IN_STATUS]
 
     def mark_stable(self):
-        """The app has run well for a minute: do not return to the one before any more."""
+        """Record that the app has run for a minute without failing, which rules out a rollback."""
         self.started(self._module)
         self._numbers.set(nvs.GOOD_APP, self.runs)
 
     def give_up(self):
-        """The app does not work on this node. If most nodes report that, all return to the
-        one before."""
+        """Report that the app does not work here. If most nodes do so, the cluster rolls back."""
         if self.runs and self._numbers.get(nvs.GOOD_APP) != self.runs:
             self._reports_left = _REPORTS
             self._report_ms = 0
@@ -186,11 +196,19 @@ class AppManager:
                 message.argument = self.runs
         return self._report_ms
 
-    # The leader's part.
+    # Leader only.
 
     def activate(self, operation, number):
-        """Leader: make all nodes run app `number`, or use that patch. Raises Busy, also if
-        this node does not have it: then perhaps no node has it any more."""
+        """As leader, propose that all nodes switch to app or patch `number`.
+
+        Args:
+            operation: ADMIN_RUN for an app, or ADMIN_PATCH for a patch.
+            number: The number of the app or patch.
+
+        Raises:
+            Busy: The change cannot be proposed now, or this node does not have the file. In that
+                case, it is possible that no node has it any more.
+        """
         if not self.deployment().holds(number):
             raise Busy()
         raft = self._replica.raft
@@ -203,7 +221,7 @@ class AppManager:
             raft.propose_metadata(with_field(metadata, PATCH, number))
 
     def note_failure(self, peer, number):
-        """Leader: app `number` does not work on the node with identity `peer`."""
+        """As leader, record that app `number` fails on the node with identity `peer`."""
         raft = self._replica.raft
         metadata = raft.sessions.metadata
         app, before = metadata[APP], metadata[PREVIOUS_APP]
@@ -213,7 +231,7 @@ class AppManager:
         self._failed_nodes = [one for one in nodes if one == peer or one in self._failed_nodes]
         if 2 * len(self._failed_nodes) > len(nodes):
             try:
-                # Both numbers are the same from now on, so this app is not given up in turn.
+                # APP then equals PREVIOUS_APP, which prevents a second rollback.
                 raft.propose_metadata(with_field(metadata, APP, before))
             except Busy:
                 pass  # the nodes repeat their reports
@@ -221,20 +239,22 @@ class AppManager:
     # Patches.
 
     def restart(self, number):
-        """Restart this node with patch `number`, unless it runs with that already."""
+        """Schedule a restart with patch `number`, unless that patch is already installed."""
         from raftnow.firmware.apps import patches
 
         if patches.installed != number:
             self._restart_with = number
-            # first, the client gets its answer
+            # Leave time to send the reply to the client.
             self._restart_ms = self._replica.now_ms() + _ANSWER_MS
 
     def _check_patch(self, now_ms):
-        """The patch is used for the first time. If this node finds no leader with it, it restarts
-        without: nobody could correct the patch by radio."""
+        """Accept a patch on trial once a leader is known, or restart without it on timeout.
+
+        A node that cannot reach a leader could not receive a corrected patch by radio.
+        """
         if self._replica.raft.leader != codes.NOBODY:
             self._numbers.set(nvs.GOOD_PATCH, self._patch)
             self._is_on_trial = False
         elif now_ms - self._replica.started_ms >= _TRIAL_MS:
             self._numbers.set(nvs.PATCH, -self._patch)
-            self._restart("with patch %d it finds no leader" % self._patch)
+            self._restart("no leader found with patch %d" % self._patch)

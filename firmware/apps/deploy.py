@@ -1,16 +1,16 @@
-"""Gets an app to all nodes by radio, in chunks.
+"""Deployment of an app to all nodes by radio, in chunks.
 
-The client (`raftnow app push`) broadcasts each chunk once. Then it asks the nodes which chunks they
-miss, and repeats those. At last it asks the leader to run the app on all nodes
-(firmware.apps.current). A node that was off meanwhile asks the other nodes for the chunks:
+The client (`raftnow app push`) broadcasts each chunk once, polls the nodes for missing chunks, and
+retransmits those. Finally, it asks the leader to run the app on all nodes (firmware.apps.current).
+A node that was offline in the meantime fetches the chunks from its peers:
 
-    client                 node                   node that was off          node
+    client                 node                   node that was offline      node
      | ---- APP_CHUNK -----> |                     | -- POLL for a chunk ----> |
-     | --- POLL: missing? -> |                     | <---- APP_CHUNK --------- |  for all
+     | --- POLL: missing? -> |                     | <---- APP_CHUNK --------- |  broadcast
      | ---- ADMIN_RUN -----> |  leader
 
-A node accepts only chunks of the app that it wants. Only a client can make it want another one.
-This module is loaded when it is first needed.
+A node accepts chunks of only one app at a time, the wanted app. Only a client's chunk can change
+which app that is. This module is imported on first use.
 """
 
 from raftnow.firmware import admin
@@ -18,27 +18,27 @@ from raftnow.firmware.apps import app_files
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 
-SPARE_KB = 8  # stay free on the flash, for the crash log
+SPARE_KB = 8  # flash kept free for the crash log
 _ALL_MISSING = b"\xff" * 32
 _FIRST_MISSING = b"\x01"
-_CHECK_CHUNKS = const(8)  # chunks that are checked together, then the node does other work
+_CHECK_CHUNKS = const(8)  # chunks verified in one tick, before the node does other work
 _CHECK_PAUSE_MS = const(5)
-_PAUSE_MS = const(25)  # after each chunk, so that they use a tenth of the channel
+_PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
 _ANSWER_MS = const(100)
-_RARELY_MS = const(5000)  # between two questions if nobody answers
-_TRIES = const(3)  # questions to one node, then another one is asked
-_TRIES_MAX = const(60)  # after this many questions without an answer, ask rarely
-_PUSH_MS = const(3000)  # a client that has sent nothing for this time has given up
+_RARELY_MS = const(5000)  # request interval when no peer answers
+_TRIES = const(3)  # requests to one peer before trying the next
+_TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
+_PUSH_MS = const(3000)  # a client that is silent for this long has abandoned its push
 
 
 class Deployment:
-    """What one node does to get apps and patches.
+    """One node's side of deployment: downloading and serving apps and patches.
 
     Args:
         raft: The core.
         files: A firmware.storage.files.Files.
         running: Returns the number of the app that this node runs.
-        on_push: Is called when a client begins to send another app or patch.
+        on_push: Called when a client starts to send a different app or patch.
     """
 
     def __init__(self, raft, files, running, on_push):
@@ -46,24 +46,26 @@ class Deployment:
         self._running = running
         self._on_push = on_push
         self._files = files
-        # Numbers of the complete apps; the one that was wanted last is at the end.
+        # Numbers of the complete apps, with the most recently wanted one last.
         self._complete = app_files.numbers(files)
         self._wanted = 0  # number of the app whose chunks we accept
         self._download = None  # the app_files.Download of that app
-        self._check = None  # checks the download when it is complete
-        self._free_kb = 0  # free KB if that was too little for an app, else 0
+        self._check = None  # the generator that verifies a complete download
+        self._free_kb = 0  # free KB if that was not enough for an app, else 0
         self._pushed_ms = -_PUSH_MS  # when a client last sent a chunk
-        self._due_ms = 0  # when to ask for the next chunk
-        self._tries = 0  # questions since a node has last answered
-        self._peer_position = 0  # which node to ask
+        self._due_ms = 0  # when to request the next chunk
+        self._tries = 0  # requests since the last answer
+        self._peer_position = 0  # selects the peer to ask
 
     def holds(self, number):
-        """True if app `number` is complete on this node, or is 0."""
+        """Return True if this node has all of app `number`, or if `number` is 0."""
         return not number or number in self._complete
 
     def tick(self, missing, now_ms):
-        """Do what is due; return when there is more to do. `missing`: number of the app that
-        the cluster runs and this node lacks, 0 if none."""
+        """Continue a verification or download, and return the next deadline (ms).
+
+        `missing` is the number of the cluster's app or patch if this node lacks it, otherwise 0.
+        """
         if self._check is not None:
             self._continue_check()
             return now_ms + _CHECK_PAUSE_MS
@@ -76,23 +78,23 @@ class Deployment:
     def _continue_check(self):
         assert self._check is not None
         for _ in range(_CHECK_CHUNKS):
-            found = next(self._check)
-            if found is not None:
+            is_valid = next(self._check)
+            if is_valid is not None:
                 self._check = self._download = None
-                if found:
+                if is_valid:
                     self._complete.append(self._wanted)
                 else:
-                    # the copy of that node may be damaged: ask another one
+                    # That peer's copy may be damaged, so ask another.
                     self._peer_position += 1
                 return
 
     def on_app_chunk(self, message):
-        """Handle a APP_CHUNK."""
+        """Handle an APP_CHUNK."""
         number, now_ms = message.digest, self._raft.now_ms
         if self._check is not None:
             return
         if number != self._wanted:
-            # While one client sends an app, another client has to wait.
+            # While one client is pushing an app, ignore other clients.
             is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
             if is_busy or message.src < codes.FIRST_CLIENT_ID:
                 return
@@ -107,11 +109,11 @@ class Deployment:
                 is_short = free_kb < message.total // 1024 + SPARE_KB
                 self._free_kb = free_kb if is_short else 0
                 if is_short:
-                    raise OSError("there is no space for it")
+                    raise OSError("not enough free flash")
                 self._download = app_files.Download(self._files, number, message.total)
-            if self._download.lacks(message.offset):  # if not, it may be a recording
+            if self._download.lacks(message.offset):  # a duplicate may be a replay
                 self._tries = 0
-                # At a random time, so that nodes that lack the same chunk do not ask together.
+                # Add jitter, so that nodes that lack the same chunk do not all request it at once.
                 self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
                 if message.src >= codes.FIRST_CLIENT_ID:
                     self._pushed_ms = now_ms
@@ -132,11 +134,12 @@ class Deployment:
         self._wanted = number
 
     def remove_old(self):
-        """Delete apps that are not needed any more.
+        """Delete apps that are no longer needed.
 
-        These stay: the one that runs, those that the cluster may run or return to, and the one that
-        was wanted last, as its client may not have requested it yet. All stay while this node does
-        not know what the cluster runs."""
+        Keep the running app, those that the cluster may run or roll back to, and the most recently
+        wanted one, which its client may not have activated yet. Delete nothing while this node does
+        not know the cluster's current app.
+        """
         if not self._raft.is_current():
             return
         kept = self._complete[-1:] + [self._running()] + list(self._raft.sessions.metadata)
@@ -146,7 +149,7 @@ class Deployment:
                 app_files.remove(self._files, number)
 
     def _ask(self, number, now_ms):
-        """Ask a node for the next chunk: always the same node, as long as it answers."""
+        """Request the next missing chunk, from the same peer for as long as it answers."""
         raft = self._raft
         if number != self._wanted:
             self._want(number)
@@ -175,7 +178,7 @@ class Deployment:
         try:
             app = app_files.load(self._files, number)
             data = app.read(message.offset)
-        except app_files.READ_ERRORS:  # or there is no such chunk
+        except app_files.READ_ERRORS:  # also raised if there is no such chunk
             return
         raft = self._raft
         chunk = raft.outbox.add(codes.APP_CHUNK, codes.EVERYONE, raft.term)
@@ -186,11 +189,15 @@ class Deployment:
         app.close()
 
     def progress(self):
-        """(number of the app that arrives; bits of its missing chunks; free KB if that is too
-        little for it, else 0)."""
+        """Return the progress of the current download.
+
+        Returns:
+            (app number, bitmap of its missing chunks, free KB if that is not enough for it or else
+            0).
+        """
         missing = b"" if self.holds(self._wanted) else _ALL_MISSING
         if self._check is not None:
-            missing = _FIRST_MISSING  # the client is to ask again
+            missing = _FIRST_MISSING  # makes the client poll again
         elif self._download is not None:
             missing = self._download.missing()
         return self._wanted, missing, self._free_kb

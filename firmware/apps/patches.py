@@ -1,8 +1,8 @@
-"""Patches to the firmware: changed modules that arrive by radio and replace those in the image.
+"""Firmware patches: changed modules that are deployed by radio and override those in the image.
 
-A patch arrives and is saved like an app (firmware.apps.app_files). Its first name is
-that of the firmware that it is for. The others are modules, by their path inside the package, like
-"raft/log".
+A patch is transferred and stored like an app (firmware.apps.app_files). The first name in its
+header identifies the firmware that it applies to. The other names are module paths within the
+package, such as "raft/log".
 """
 
 import builtins
@@ -15,19 +15,21 @@ from raftnow.firmware.storage.files import Files
 
 _PACKAGE = "raftnow."
 
-installed = 0  # the number of the patch that this node runs with
+installed = 0  # number of the patch in use
 
 
 def firmware_name(hashes):
-    """The name of the firmware whose sources have these `hashes`."""
+    """Return the name that identifies the firmware with these source `hashes`."""
     return str(app_files.number_of(sha256(hashes).digest()))
 
 
 def install(number):
-    """Import the modules of patch `number`, before anything else imports those in the image.
+    """Import the modules of patch `number`. Call this before the originals are imported.
 
-    Returns what the node saves as its patch: `number`; 0 if the file is not whole; -number if the
-    patch is for another firmware."""
+    Returns:
+        The value to persist as the node's patch: `number` on success, 0 if the file is missing or
+        damaged, or -number if the patch is for a different firmware.
+    """
     global installed
     files = Files()
     if not app_files.is_intact(files, number):
@@ -36,27 +38,27 @@ def install(number):
     if names[0] != firmware_name(HASHES):
         app_files.unmount()
         return -number
-    usual_import = builtins.__import__
+    original_import = builtins.__import__
 
     def import_patched(name, *others):
         path = name[len(_PACKAGE) :].replace(".", "/")
         if name.startswith(_PACKAGE) and path in names and name not in sys.modules:
             package, _, module = name.rpartition(".")
-            sys.modules[name] = usual_import(path)
-            usual_import(package)
+            sys.modules[name] = original_import(path)
+            original_import(package)
             setattr(sys.modules[package], module, sys.modules.pop(path))
-        return usual_import(name, *others)
+        return original_import(name, *others)
 
     # Patched modules may import each other, and modules in the image may import them.
     builtins.__import__ = import_patched
     for name in names[1:]:
         import_patched(_PACKAGE + name.replace("/", "."))
-    builtins.__import__ = usual_import
+    builtins.__import__ = original_import
     app_files.unmount()
     installed = number
     return number
 
 
 def status():
-    """What a client is told: the number of the installed patch (u32), then the source hashes."""
+    """Return the answer to a FIRMWARE poll: the installed patch's number (u32), source hashes."""
     return installed.to_bytes(4, "little") + HASHES

@@ -1,18 +1,18 @@
-"""The life cycle of an app, the same on boards and on simulated nodes. Whatever the app does, the
-node keeps running.
+"""The life cycle of an app, shared by boards and simulated nodes.
 
-If an app raises, also in a callback or in a task that it has started, it is restarted after a pause
-that doubles. If it blocks the node for a second, or takes the memory that Wi-Fi needs, it is
-stopped for good. If the node crashes repeatedly, it comes up without the app, so that the next one
-can arrive by radio. Each error is printed, logged, and sent to clients.
+The node keeps running whatever the app does. If the app raises, including in a callback or in one
+of its tasks, it is restarted with exponential backoff. If it blocks the node for a second, or uses
+the memory that Wi-Fi needs, it is stopped and not restarted. If the node crashes repeatedly, it
+boots without the app, so that a new one can be deployed by radio. Each error is printed, logged,
+and sent to clients.
 
-This module uses no hardware and does not drive the event loop. A `Platform` does both
+This module neither uses hardware nor drives the event loop. A `Platform` does both
 (firmware.apps.board_runner, tools.demo.apps), in this order:
 
     while not runner.is_replaced():
         if runner.start_if_due():
             while runner.supervise():
-                ...  # runner.run.cluster.call_back(), one turn of the tasks, one step of the node
+                ...  # runner.run.cluster.call_back(), one time slice of the app, one node step
             runner.finish()
 """
 
@@ -22,39 +22,44 @@ from raftnow.firmware.cluster import Cluster
 from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import const
 
-# Why a platform stops an app.
+# The violations for which a platform stops an app.
 BLOCKED = "blocked this node for a second"
 GREEDY = "took the memory that Wi-Fi needs"
-INTERRUPTS_MAX = const(2)  # an app may catch this many in one turn; then the node restarts
+INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "lightsleep", "sleep", "bootloader")
 
-_ADVICE = {BLOCKED: "use await asyncio.sleep", GREEDY: "it can have 40 KB"}
-_BACKOFF_MIN_MS = const(1000)  # pause before a restart of the app; it doubles with each failure
+_ADVICE = {BLOCKED: "use await asyncio.sleep", GREEDY: "it may use 40 KB"}
+_BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
 _BACKOFF_MAX_MS = const(60_000)
 _STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
-_FORCED_TURNS = const(8)  # after that: each one interrupts one more nested `await`
+_FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
 _UPDATE_MS = const(30_000)  # how long a node postpones deep sleep to fetch a newer app
-_LEFT_OUT = b"raftnow: "  # in RTC memory: the reason to start once without the app follows
+_DISABLED = b"raftnow: "  # prefix in RTC memory of the reason to boot once without the app
 
 
 class Platform:
-    """What a Runner needs from a board, or from a simulated node."""
+    """The interface that a Runner needs from a board or a simulated node."""
 
     def load(self, number: int) -> list[str]:
-        """Make app `number` importable (0: the node's own), and return the names of its modules,
-        the one with `main` first. Raises if the app cannot be read."""
+        """Make app `number` importable, where 0 is the local app. Raises if it cannot be read.
+
+        Returns:
+            The names of its modules, starting with the one that has `main`.
+        """
         raise NotImplementedError
 
     def open(self, run: "Run") -> None:
-        """Prepare an empty event loop. From now on, asyncio.create_task and POWER_FUNCTIONS lead
-        to `run`, and exceptions of tasks that nobody awaits to `run.fail`."""
+        """Create an empty event loop for `run`.
+
+        From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
+        task exceptions to `run.fail`.
+        """
         raise NotImplementedError
 
     def close(self) -> bool:
-        """Drop the event loop and the app's modules. Returns False if the app's memory could not
-        be reclaimed."""
+        """Drop the event loop and the app's modules. Return False if memory was not reclaimed."""
         raise NotImplementedError
 
     def create_task(self, coroutine) -> "asyncio.Task":
@@ -66,12 +71,14 @@ class Platform:
         raise NotImplementedError
 
     def classify(self, error: BaseException) -> str | None:
-        """Return BLOCKED or GREEDY if the platform has raised `error` to stop the app, and None if
-        it is the app's own. Raise it again if it ends the whole node, as Ctrl-C does."""
+        """Return the violation if the platform raised `error` to stop the app, otherwise None.
+
+        Re-raise `error` if it must terminate the node, as Ctrl-C does.
+        """
         raise NotImplementedError
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
-        """Return (file, line) of each frame that `error` has passed, the innermost last."""
+        """Return (file, line) for each frame in the traceback of `error`, innermost last."""
         raise NotImplementedError
 
     def say(self, text: str) -> None:
@@ -79,7 +86,7 @@ class Platform:
         raise NotImplementedError
 
     def rtc_memory(self, *data: bytes):
-        """As machine.RTC().memory: read or write bytes that survive a restart."""
+        """Read or write bytes that survive a restart, like machine.RTC().memory."""
         raise NotImplementedError
 
     def restart(self, why: str) -> None:
@@ -87,7 +94,7 @@ class Platform:
         raise NotImplementedError
 
     def deepsleep(self, *time_ms: int) -> None:
-        """As machine.deepsleep."""
+        """Enter deep sleep, like machine.deepsleep."""
         raise NotImplementedError
 
     def log(self, error: BaseException, prefix: str) -> None:
@@ -98,16 +105,16 @@ class Platform:
 
 
 class _SleepRequest(BaseException):
-    """Ends an app that has called machine.deepsleep, with the arguments of that call."""
+    """Raised to terminate an app that calls machine.deepsleep. Carries that call's arguments."""
 
 
 class Run:
-    """One run of an app, from its import until its last task has ended.
+    """One run of an app, from its import until its last task has finished.
 
     Attributes:
-        cluster: What the app's `main` gets.
-        error: The first exception that has ended the app, or None.
-        violation: BLOCKED or GREEDY if the platform has raised that exception, else None.
+        cluster: The argument for the app's `main`.
+        error: The first exception that terminated the app, or None.
+        violation: BLOCKED or GREEDY if the platform raised that exception, otherwise None.
     """
 
     def __init__(self, replica, platform: Platform):
@@ -120,14 +127,14 @@ class Run:
         self._forced_turns = 0
 
     async def main(self, module: str) -> None:
-        """The app's first task. When it returns, callbacks and other tasks continue."""
+        """Import the app and run its `main`. Callbacks and other tasks outlive this task."""
         try:
             await self._platform.import_module(module).main(self.cluster)
         except Exception as error:
             self.fail(error)
 
     def create_task(self, coroutine) -> "asyncio.Task":
-        """Replaces asyncio.create_task, which keeps no list of the tasks on MicroPython."""
+        """Replace asyncio.create_task to track the app's tasks, which MicroPython does not do."""
         if not hasattr(coroutine, "send"):
             raise TypeError("coroutine expected")
         self._tasks = [task for task in self._tasks if not task.done()]
@@ -135,8 +142,11 @@ class Run:
         return self._tasks[-1]
 
     async def _guard(self, coroutine):
-        """Turn an interrupt or sys.exit() into a cancellation. It would otherwise break out of
-        MicroPython's event loop, and the tasks that await this one would never wake up."""
+        """Convert an interrupt or sys.exit() into a cancellation.
+
+        It would otherwise break out of MicroPython's event loop, and tasks that await this one
+        would never resume.
+        """
         try:
             return await coroutine
         except (Exception, asyncio.CancelledError, GeneratorExit):
@@ -146,28 +156,29 @@ class Run:
         raise asyncio.CancelledError
 
     def power_functions(self) -> dict:
-        """{name: replacement} for each of POWER_FUNCTIONS."""
+        """Return {name: replacement} for each of POWER_FUNCTIONS."""
         return {
             name: self._deepsleep if name == "deepsleep" else _reject_power_down
             for name in POWER_FUNCTIONS
         }
 
     def _deepsleep(self, *time_ms: int) -> None:
-        """Replaces machine.deepsleep: it ends the app, and the Runner decides about the sleep."""
+        """Replace machine.deepsleep: terminate the app, and let the Runner decide on sleeping."""
         request = _SleepRequest(*time_ms)
         self.fail(request)  # even if the app catches it
         raise request
 
     def fail(self, error: BaseException, violation: str | None = None) -> None:
-        """A part of the app has raised `error`. The rest may depend on that part, so all ends."""
+        """Fail the entire app with `error`: its other tasks may depend on the one that raised."""
         if self.error is None:
             self.error, self.violation = error, violation
 
     def wind_down(self, now_ms: int) -> bool:
-        """Cancel the app; call this before each turn until it returns False.
+        """Cancel the app. Call this before each time slice until it returns False.
 
-        Tasks are cancelled once, so that their `finally` blocks can await. Those that are still
-        there after the grace period are cancelled in every turn, and dropped in the end."""
+        Tasks are first cancelled only once, so that their `finally` blocks can await. Those that
+        outlive the grace period are cancelled in every time slice, and eventually dropped.
+        """
         if self._deadline_ms is None:
             # The node cannot send until a greedy app has freed its memory.
             self._deadline_ms = now_ms + (0 if self.violation == GREEDY else _GRACE_MS)
@@ -183,24 +194,24 @@ class Run:
             task.cancel()
 
     def close(self) -> bool:
-        """Drop what is left of the app. Returns False if its memory could not be reclaimed."""
-        self._cancel()  # takes the tasks off the events that the node's loop may still set
+        """Drop what is left of the app. Return False if its memory could not be reclaimed."""
+        self._cancel()  # detach the tasks from events that the node's loop may still set
         self._tasks = []
         return self._platform.close()
 
 
 class Runner:
-    """Runs the app that a node has now, until that is replaced.
+    """The supervisor of a node's current app, until that app is replaced.
 
     Args:
         replica: The node's firmware.replica.Replica.
         apps: The node's firmware.apps.current.AppManager.
         platform: The board or simulated node.
         crashes: The node's firmware.health.crashes.Crashes.
-        is_boot: True if this is the first app since the node has started.
+        is_boot: True if this is the first app since boot.
 
     Attributes:
-        run: The Run between `start_if_due` and `finish`, else None.
+        run: The Run between `start_if_due` and `finish`, otherwise None.
     """
 
     def __init__(self, replica, apps, platform: Platform, crashes, is_boot: bool):
@@ -215,7 +226,7 @@ class Runner:
         self._backoff_ms = _BACKOFF_MIN_MS
         self._is_stable = False
         self._is_retired = False
-        self._sleep: tuple[_SleepRequest, int] | None = None  # and until when it may be postponed
+        self._sleep: tuple[_SleepRequest, int] | None = None  # (request, latest time to sleep)
         problem = None
         try:
             self._modules = platform.load(self._number)
@@ -235,18 +246,21 @@ class Runner:
         return self._modules[0] + ".py"
 
     def retire(self) -> None:
-        """Stop the app for good, to make way for the next one."""
+        """Stop the app permanently, to make way for the next one."""
         self._is_retired = True
 
     def is_replaced(self) -> bool:
-        """True once the node has to run another app. It stays True if this app is requested again
-        while it is being stopped: the next Runner then starts it afresh."""
+        """Return True once the node must switch to another app.
+
+        This stays True if the same app is requested again while it is being stopped: the next
+        Runner then starts it afresh.
+        """
         if self._apps.runs != self._number:
             self.retire()
         return self._is_retired
 
     def start_if_due(self) -> Run | None:
-        """Call this regularly while the app is not running. Returns the Run if one has started."""
+        """Start the app if it is due, and return its Run or None. Poll this between runs."""
         now_ms = self._replica.now_ms()
         if self._sleep is not None:
             request, latest_ms = self._sleep
@@ -263,7 +277,7 @@ class Runner:
         return self.run
 
     def supervise(self) -> bool:
-        """Call this before each turn of the app. Returns False when it is time to `finish`."""
+        """Check the app before each of its time slices. Return False when `finish` is due."""
         now_ms = self._replica.now_ms()
         if self.run.error is not None or self.is_replaced():
             return self.run.wind_down(now_ms)
@@ -275,7 +289,7 @@ class Runner:
         return True
 
     def finish(self) -> None:
-        """Unload the app, report why it has ended, and decide whether it starts again."""
+        """Unload the app, report why it terminated, and decide whether to restart it."""
         error, violation = self.run.error, self.run.violation
         is_reclaimed = self.run.close()
         self.run = self._start_ms = None
@@ -297,19 +311,19 @@ class Runner:
 
     def restart_without_app(self, violation: str) -> None:
         """Restart the node without the app, which could not be stopped."""
-        text = "%s %s and could not be stopped: it is left out until the next start"
+        text = "%s %s and could not be stopped: it is disabled until the next boot"
         text %= (self.file, violation)
-        self._platform.rtc_memory(_LEFT_OUT + text.encode())
+        self._platform.rtc_memory(_DISABLED + text.encode())
         self._platform.restart(text)
 
     def _why_left_out(self) -> str | None:
-        """Why the app is not started after this boot; None if it is."""
+        """Return the reason not to start the app after this boot, or None."""
         memory = self._platform.rtc_memory()
-        if memory.startswith(_LEFT_OUT):
+        if memory.startswith(_DISABLED):
             self._platform.rtc_memory(b"")
-            return str(memory[len(_LEFT_OUT) :], "utf8")
+            return str(memory[len(_DISABLED) :], "utf8")
         if self._crashes.is_last_try():
-            text = "%s is left out until the next start: with it, this node has crashed again"
+            text = "%s is disabled until the next boot: this node has crashed repeatedly with it"
             return text % self.file
         return None
 
@@ -317,7 +331,7 @@ class Runner:
         self._report("%s: %s" % (self._locate(error), _describe(error)))
         if self._backoff_ms > _BACKOFF_MIN_MS:
             self._apps.give_up()  # the second failure in a row is a vote for a rollback
-        self._platform.say("%s is started again in %d s" % (self.file, self._backoff_ms // 1000))
+        self._platform.say("%s restarts in %d s" % (self.file, self._backoff_ms // 1000))
         self._start_ms = self._replica.now_ms() + self._backoff_ms
         self._backoff_ms = min(2 * self._backoff_ms, _BACKOFF_MAX_MS)
 
@@ -338,17 +352,19 @@ class Runner:
             self._platform.say("%s: the error cannot be logged: %s" % (self.file, type(reason)))
 
     def _locate(self, error: BaseException) -> str:
-        """Where in the app `error` was raised, like "app.py line 6"."""
+        """Return the location in the app where `error` was raised, like "app.py line 6"."""
         for file, line in reversed(self._platform.traceback(error)):
             if file[:-3] in self._modules:
                 return "%s line %d" % (file, line)
         return self.file
 
     def _prepare_sleep(self, request: _SleepRequest) -> None:
-        """Catch up with the leader first, by a linearizable read. A node that sleeps before it has
-        heard of a newer app could never be repaired by radio."""
+        """Catch up with the leader through a linearizable read before sleeping.
 
-        def done(code):  # without a leader the node sleeps, too: its battery is finite
+        A node that always sleeps before it learns of a newer app could never be fixed by radio.
+        """
+
+        def done(code):  # sleep even without a leader, to save the battery
             self._sleep = request, self._replica.now_ms() + _UPDATE_MS
 
         self._replica.read(done)
@@ -359,20 +375,20 @@ class Runner:
             text = "%s: a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
             self._give_up(text % self._locate(request))
             return
-        self._crashes.forget()  # a node that sleeps is never up for long enough to do that
+        self._crashes.forget()  # a sleeping node is never up long enough to reset the count
         try:
             self._platform.deepsleep(*request.args)
-        except Exception as error:  # the app's arguments, or its wake-up sources
+        except Exception as error:  # invalid arguments or wake-up sources
             self._give_up("%s: %s" % (self._locate(request), _describe(error)))
 
 
 def _reject_power_down(*arguments) -> None:
-    """A node that hears nothing cannot be repaired by radio, and its watchdog is stopped, too."""
+    """Reject a call that stops the radio and the watchdog: the node could not be fixed remotely."""
     raise RuntimeError("this would switch off the radio: use asyncio.sleep or machine.deepsleep")
 
 
 def _describe(error: BaseException) -> str:
-    """The type and message of an app's exception, whatever its methods do."""
+    """Return the type and message of an app's exception, even if its methods raise."""
     name = type(error).__name__
     try:
         if isinstance(error, OSError) and error.errno == FULL:

@@ -1,1 +1,1 @@
-"""Home Assistant: the active gateway."""
+"""The MQTT gateway, which connects the cluster to Home Assistant."""

@@ -1,15 +1,16 @@
-"""The MQTT topics by which Home Assistant finds, shows and changes the cluster. CLUSTER is the
-cluster's name:
+"""The MQTT topics through which Home Assistant discovers, displays and controls the cluster.
 
-    raftnow/CLUSTER/online             "online", or "offline": then the others may be old
+CLUSTER stands for the cluster's name:
+
+    raftnow/CLUSTER/online             "online", or "offline" if the other topics may be stale
     raftnow/CLUSTER/store/lamp         the value of the key "lamp"
-    raftnow/CLUSTER/store/lamp/set     send a new value here
+    raftnow/CLUSTER/store/lamp/set     the command topic: publish a new value here
     raftnow/CLUSTER/node/3             the state of node 3, as JSON
-    raftnow/CLUSTER/leader             the node that leads, or "none"
-    raftnow/CLUSTER/result             the result of the last change
+    raftnow/CLUSTER/leader             the leader's id, or "none"
+    raftnow/CLUSTER/result             the result of the last command
 
-The broker keeps a change until it is committed: if this node dies before, the next one gets it.
-Changes are made one at a time, in the order of their arrival.
+A command is acknowledged to the broker only after it is committed, so if this node fails first, the
+broker redelivers it to the next gateway. Commands are executed one at a time, in order of arrival.
 """
 
 import json
@@ -27,19 +28,20 @@ from raftnow.raft.kvstore import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set
 from raftnow.raft.message import const
 from raftnow.raft.results import RESULT_TEXTS
 
-_GONE_S = const(10)  # if no node serves by then, the broker says "offline", and forgets changes
-_LATE_MS = const(10_000)  # a change that is not made by then is dropped: later, it would surprise
-_AGAIN_MS = const(100)
+_GONE_S = const(10)  # without a gateway for this long, the broker says "offline" and drops commands
+# A command is not retried after this long, as a late effect would surprise.
+_LATE_MS = const(10_000)
+_RETRY_MS = const(100)
 _POLL_MS = const(1000)
-_SILENT = const(3)  # a node that was not heard in this many looks is shown as away
-_ECHOED_MAX = const(40)  # letters of a wanted value in "result"
-# One more than a broker may leave unacknowledged, so that the answer to a ping can be read.
+_SILENT = const(3)  # a node that is silent for this many polls is shown as unreachable
+_ECHOED_MAX = const(40)  # characters of the requested value that are echoed in "result"
+# One more than a broker may leave unacknowledged, so that a ping response can still be read.
 _QUEUE_MAX = RECEIVE_MAXIMUM + 1
-_MESSAGES_PER_POLL = const(4)  # then the cluster's frames get their turn
+_MESSAGES_PER_POLL = const(4)  # bounds how long MQTT messages can delay the cluster's frames
 _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
-_STALE_MAX = const(64)  # retained topics that wait to be corrected; a resync finds the others
-_RESYNC_MS = const(30_000)  # at least from one resync to the next
-_AGAIN = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
+_STALE_MAX = const(64)  # retained topics queued for correction; a resync finds any others
+_RESYNC_MS = const(30_000)  # minimum interval between resyncs
+_RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
 _OPTIONS: dict[str, dict] = {
     "switch": {"payload_on": "1", "payload_off": "0"},
@@ -49,9 +51,15 @@ _OPTIONS: dict[str, dict] = {
 
 
 class BrokerConnection:
-    """One connection to the broker. `replica`: a firmware.replica.Replica; `neighbours`: a
-    firmware.radio.neighbours.Neighbours; `settings`: a firmware.gateway.gateway.GatewaySettings;
-    `stream`: a firmware.gateway.mqtt.Stream; `writer`: a firmware.gateway.gateway.GatewayWriter."""
+    """One connection to the broker, which publishes the store and executes commands.
+
+    Args:
+        replica: A firmware.replica.Replica.
+        neighbours: A firmware.radio.neighbours.Neighbours.
+        settings: A firmware.gateway.gateway.GatewaySettings.
+        stream: A firmware.gateway.mqtt.Stream.
+        writer: A firmware.gateway.gateway.GatewayWriter.
+    """
 
     def __init__(self, replica, neighbours, settings, stream, writer):
         self._replica = replica
@@ -62,27 +70,31 @@ class BrokerConnection:
         self._base = "raftnow/%s/" % level(self._cluster_name)
         self._id = "raftnow_" + identifier(self._cluster_name)
         self.is_online = False  # the broker has accepted the connection
-        self._published = {}  # {key: value}: what we have published, so no more than the store
-        self._index = None  # the broker has the whole store as of this entry
+        self._published = {}  # {key: value} as published; bounded by the size of the store
+        self._index = None  # the applied index at which the entire store was last published
         self._position = 0  # where the search for changed keys continues
-        self._stale = []  # [(key, component), or (node id, None)]: retained, and not true
+        self._stale = []  # outdated retained topics: [(key, component) or (node id, None)]
         self._needs_resync = False
         self._resync_ms = 0  # no resync before this time
-        self._health = {}  # {node, 0: the leader: [frames heard, silent looks, text sent]}
+        self._health = {}  # {node id, or 0 for the leader: [frames, silent polls, last payload]}
         self._poll_ms = 0
-        self._commands = []  # changes that came: [(key, text or None if too long, number, time)]
-        self._is_proposed = False  # the first of them
-        self._ask_ms = 0  # when to propose it again
+        self._commands = []  # queue of (key, text or None if too long, packet id, arrival time)
+        self._is_proposed = False  # the first command in the queue has been proposed
+        self._ask_ms = 0  # when to retry it
         will = self._base + "online", "offline"
         user = settings.user, settings.password
         self._client = MqttClient(stream, self._id, user, will, _GONE_S, replica.now_ms())
 
     def poll(self, now_ms):
-        """Take a few messages of the broker, and send it one that it lacks. Raises
-        firmware.gateway.mqtt.BrokerRejected, OSError."""
+        """Handle a few messages from the broker, and publish the next pending update.
+
+        Raises:
+            firmware.gateway.mqtt.BrokerRejected: The broker rejected or closed the connection.
+            OSError: The connection failed.
+        """
         client = self._client
         for _ in range(_MESSAGES_PER_POLL):
-            # After a break, Mosquitto 2.0 sends more messages than we have asked for.
+            # After a reconnect, Mosquitto 2.0 exceeds our Receive Maximum.
             message = client.poll(now_ms, len(self._commands) < _QUEUE_MAX)
             if message is None:
                 break
@@ -107,35 +119,37 @@ class BrokerConnection:
         elif not self._publish_next_key():
             self._reconcile(now_ms)
 
-    # What the broker gets.
+    # Publishing to the broker.
 
     def _value(self, key):
-        """The value of `key`. A switch that nobody has used is off."""
+        """Return the value of `key`. A switch that was never set is off."""
         value = self._replica.state_machine.values.get(key)
         if value is None and self._entities.get(key, {}).get("component") == "switch":
             return 0
         return value
 
     def _publish_next_key(self):
-        """Send the next key that has changed; False at the end of a pass over all of them. The
-        search continues where it stopped, so that a busy key does not starve the others."""
+        """Publish the next changed key. Return False at the end of a pass over all keys.
+
+        The scan resumes where it stopped, so that a busy key does not starve the others.
+        """
         applied_index = self._replica.raft.applied_index
         if self._index == applied_index:
             return False
-        told = self._published
+        published = self._published
         position = 0
-        for keys in (self._replica.state_machine.values, self._entities, told):
+        for keys in (self._replica.state_machine.values, self._entities, published):
             for key in keys:
                 position += 1
                 if position <= self._position:
                     continue
                 value = self._value(key)
-                before = told.get(key)
+                before = published.get(key)
                 if value != before:
                     if value is None:
-                        del told[key]
+                        del published[key]
                     else:
-                        told[key] = value
+                        published[key] = value
                     self._publish_change(key, before, value)
                     self._position = position
                     return True
@@ -145,8 +159,10 @@ class BrokerConnection:
         return False
 
     def _reconcile(self, now_ms: int) -> None:
-        """Correct one stale topic. If there is none, begin a resync if one is due: publish
-        everything again, and have the broker send all that it retains."""
+        """Correct one stale topic, or else start a resync if one is due.
+
+        A resync publishes everything again, and makes the broker resend its retained messages.
+        """
         if self._stale:
             key, component = self._stale.pop()
             if component is None:
@@ -168,14 +184,14 @@ class BrokerConnection:
         self._client.publish(topic, "" if value is None else str(value))
 
     def _publish_change(self, key, before, value):
-        """Send `value` of `key`, where the broker has `before`. None: the key is missing."""
+        """Publish that `key` changed from `before` to `value`. None means a missing key."""
         state = "store/" + level(key)
         self._publish_value(key, value)
-        component, was = self._component(key, value), self._component(key, before)
+        component, old_component = self._component(key, value), self._component(key, before)
         name = "store_" + identifier(key)
-        if was != component and was:
-            self._forget(was, name)
-        if was == component or not component:
+        if old_component != component and old_component:
+            self._forget(old_component, name)
+        if old_component == component or not component:
             return
         options: dict = dict(_OPTIONS.get(component, {}))
         if component == "switch" and isinstance(value, str):
@@ -188,7 +204,7 @@ class BrokerConnection:
         self._describe(component, name, state, title, options)
 
     def _component(self, key, value):
-        """The kind of entity in Home Assistant; None if the key is missing."""
+        """Return the Home Assistant component (entity type), or None if the key is missing."""
         if value is None:
             return None
         component = self._entities.get(key, {}).get("component")
@@ -199,14 +215,14 @@ class BrokerConnection:
         return "text" if isinstance(value, str) else "number"
 
     def _publish_health(self):
-        """Send who leads, and which nodes were heard recently."""
+        """Publish the leader and the reachability of each node."""
         raft = self._replica.raft
         self._neighbours.listen()
         nodes = self._members()
         self._publish_state(0, "leader", str(raft.leader or "none"))
         for node in nodes:
             if not self._client.has_space():
-                return  # the others have their turn at the next look
+                return  # the remaining nodes are published at the next poll
             one = self._health.setdefault(node, [0, 0, None])
             frames = self._neighbours.count(node)
             one[1] = 0 if frames != one[0] or node == raft.id else one[1] + 1
@@ -232,7 +248,7 @@ class BrokerConnection:
                 self._forget_node(node)
 
     def _members(self) -> set:
-        """The ids of all voters and learners."""
+        """Return the ids of all voters and learners."""
         configuration = self._replica.raft.configuration
         return {peer & 0xFF for peer in configuration.voters + configuration.learners}
 
@@ -247,7 +263,7 @@ class BrokerConnection:
             self._client.publish(self._base + topic, text)
 
     def _describe(self, component, name, state, title, options):
-        """Send the message by which Home Assistant finds an entity."""
+        """Publish the Home Assistant discovery message for an entity."""
         config = {
             "name": title,
             "unique_id": "%s_%s" % (self._id, name),
@@ -266,11 +282,14 @@ class BrokerConnection:
         topic = "homeassistant/%s/%s/%s/config" % (component, self._id, name)
         self._client.publish(topic, config)
 
-    # What comes from the broker.
+    # Messages from the broker.
 
     def _on_message(self, now_ms, topic, data, number):
-        """Any client of the broker can send anything here, and can add subscriptions to our
-        session."""
+        """Handle an untrusted message.
+
+        Any client of the broker can publish anything here, and can add subscriptions to our
+        session.
+        """
         try:
             text = str(data, "utf-8") if len(data) <= STRING_MAX_BYTES else None
         except ValueError:
@@ -297,8 +316,10 @@ class BrokerConnection:
                 self._resync_ms = now_ms + _RESYNC_MS
 
     def _stale_topic(self, part: str, name: str, text: str) -> tuple | None:
-        """The broker has `text` at the topic `part`/`name`, perhaps from an earlier gateway.
-        Returns an item for `_stale`; None if that is true, or if no gateway can have sent it."""
+        """Check the retained `text` at topic `part`/`name`, perhaps from an earlier gateway.
+
+        Return an item for `_stale`, or None if the text is current or cannot be from a gateway.
+        """
         try:
             key, before = key_of(name), typed(None, text)
             check_key(key)
@@ -316,29 +337,30 @@ class BrokerConnection:
         return None if is_replaced_anyway else (key, component)
 
     def _change(self, now_ms):
-        """Go on with the first change that waits."""
+        """Propose, retry or finish the first queued command."""
         result = self._writer.result
-        if result is None:  # the write under way may be that of an earlier connection
+        if result is None:  # the write in flight may be from an earlier connection
             return
         if not self._is_proposed:
-            # The next gateway repeats every change whose acknowledgement the broker lacks. So that
-            # this is only the last one, wait for the broker, unless its answer cannot be read.
+            # The next gateway re-executes every command whose ack the broker has not received. To
+            # limit that to the last command, wait for the broker, unless the queue is too full to
+            # read its response.
             is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
             if is_acknowledged and now_ms >= self._ask_ms:
                 self._propose(*self._commands[0][:2])
-        elif result in _AGAIN and now_ms - self._commands[0][3] < _LATE_MS:
+        elif result in _RETRYABLE and now_ms - self._commands[0][3] < _LATE_MS:
             self._is_proposed = False
-            self._ask_ms = now_ms + _AGAIN_MS
+            self._ask_ms = now_ms + _RETRY_MS
         else:
             self._finish(RESULT_TEXTS[result])
 
     def _propose(self, name: str, text: str | None) -> None:
         try:
             if text is None:
-                what = "too long: a key has at most %d bytes, and a value %d"
-                raise ValueError(what % (KEY_MAX_BYTES, STRING_MAX_BYTES))
+                template = "too long: a key has at most %d bytes, and a value %d"
+                raise ValueError(template % (KEY_MAX_BYTES, STRING_MAX_BYTES))
             if not text:
-                raise ValueError("there is no text")
+                raise ValueError("the value is empty")
             key = key_of(name)
             command = set_command(key, typed(self._replica.state_machine.values.get(key), text))
         except ValueError as error:
@@ -357,28 +379,36 @@ class BrokerConnection:
 
 
 def typed(present, text):
-    """The value that `text` means for a key that holds `present`: one of the same type. In an
-    empty key, digits become a number. Raises ValueError."""
+    """Convert `text` to the type of `present`, the key's current value.
+
+    If the key is missing (None), digits become an integer and anything else a string.
+
+    Raises:
+        ValueError: The key holds an integer, and `text` is not one.
+    """
     if isinstance(present, str):
         return text
-    pop_int, _, rest = text.strip().partition(".")
-    digits = pop_int[1:] if pop_int[:1] in ("-", "+") else pop_int
-    if is_decimal(digits) and not rest.strip("0"):
-        return int(pop_int)
+    integer, _, fraction = text.strip().partition(".")
+    digits = integer[1:] if integer[:1] in ("-", "+") else integer
+    if is_decimal(digits) and not fraction.strip("0"):
+        return int(integer)
     if present is None:
         return text
-    text = "it must be an integer, as there is one (%d): for a string, delete it first"
+    text = "it must be an integer, like the current value (%d): for a string, delete it first"
     raise ValueError(text % present)
 
 
 def level(text):
-    """`text` as one level of an MQTT topic: characters that cannot be there are percent-encoded."""
+    """Encode `text` as one MQTT topic level, percent-encoding illegal characters."""
     return "".join([c if _is_legal_in_level(c) else _percent_encoded(c) for c in str(text)])
 
 
 def _is_legal_in_level(character: str) -> bool:
-    """A broker may disconnect a client that sends control characters or Unicode noncharacters
-    (MQTT 5, 1.5.4)."""
+    """Return True if `character` needs no escaping in a topic level.
+
+    A broker may disconnect a client that sends control characters or Unicode noncharacters (MQTT 5,
+    1.5.4).
+    """
     code = ord(character)
     is_control = code < 0x20 or 0x7F <= code <= 0x9F
     is_noncharacter = 0xFDD0 <= code <= 0xFDEF or code & 0xFFFE == 0xFFFE
@@ -390,15 +420,15 @@ def _percent_encoded(character: str) -> str:
 
 
 def key_of(part):
-    """The key whose `level` is `part`. Raises ValueError."""
+    """Decode a topic level into a key: the inverse of `level`. Raises ValueError."""
     first, *others = part.encode().split(b"%")
     data = first + b"".join([unhexlify(one[:2]) + one[2:] for one in others])
     name = str(data, "utf-8")
-    return int(name) if data.isdigit() else name  # of bytes: only ASCII digits count
+    return int(name) if data.isdigit() else name  # on bytes, isdigit() accepts only ASCII digits
 
 
 def identifier(text):
-    """`text` in letters that Home Assistant allows in ids. Different texts get different ids."""
+    """Encode `text` as a Home Assistant id. Different strings get different ids."""
     return "".join([c if _is_plain(c) else "_%x_" % ord(c) for c in str(text)])
 
 

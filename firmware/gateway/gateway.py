@@ -1,19 +1,18 @@
-"""One node at a time connects the cluster with the MQTT broker ("serves" it), so that Home
-Assistant needs no host.
+"""The MQTT gateway: one node at a time connects to the broker, so Home Assistant needs no host.
 
-The leader names that node in the cluster metadata (raft.sessions). It names another
-one if the node is silent, or cannot serve:
+The leader appoints the active gateway in the cluster metadata (raft.sessions). It appoints another
+node if that one is silent or reports a failure:
 
     leader                                 node 3
-    "3 serves", by an entry of the log --> joins the router's network, connects to the broker
-                                       <-- ADMIN_GATEWAY_REPORT, each second: how that goes
+    log entry: "3 is the gateway"      --> joins the router's network, connects to the broker
+                                       <-- ADMIN_GATEWAY_REPORT with its state, every second
 
-A node that joins a router's network hears no other nodes for some seconds. So the leader does not
-name itself, unless it is alone, and a voter that the majority needs breaks off its search before
-the leader would step down. If the router is on another channel, the cluster moves there.
+While a node joins a Wi-Fi network, it receives no frames for a few seconds. So the leader appoints
+itself only if it is alone, and a voter that is needed for the quorum aborts its scan before the
+leader would step down. If the router is on another channel, the cluster moves to that channel.
 
-Each appointment has a new number, and a gateway's writes are fenced by it (raft.sessions): they
-count only while that appointment is the latest one in the log.
+Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
+effect only while that appointment is the latest one in the log.
 """
 
 from struct import pack, unpack
@@ -27,56 +26,63 @@ from raftnow.raft.kvstore import check_key
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
 
-# What a node reports, each with another number.
-ACTIVE = const(0)  # for how many seconds, 48 days at most
-NO_ROUTER = const(1)  # MicroPython's status of the Wi-Fi
+# The kinds of report. Each carries one number, as described here.
+ACTIVE = const(0)  # seconds since it became active, capped at 48 days
+NO_ROUTER = const(1)  # MicroPython's WLAN status
 FAR_CHANNEL = const(2)  # the router's channel
 NO_BROKER = const(3)
-REJECTED = const(4)  # by the broker: MQTT's reason code
-FAILED = const(5)  # by an unexpected error
+REJECTED = const(4)  # rejected by the broker: the MQTT reason code
+FAILED = const(5)  # an unexpected error
 TRIES = const(6)
-NEEDED = const(7)  # it broke off its search for the router, as the majority needs it
+NEEDED = const(7)  # the scan for the router was aborted, because the quorum needs this node
 
 _STATUS = "<BBI"
-_APPOINTMENTS = const(1 << 22)  # then the numbers repeat: an appointment has 30 bits
+# Appointment numbers wrap here, so that an appointment fits in 30 bits.
+_APPOINTMENTS = const(1 << 22)
 _POLL_MS = const(100)
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
-_SILENT_MS = const(1000)  # the node was not heard for this time: name another one
-_MUTE_MS = const(4000)  # it is heard, and has not reported for this time: name another one
-_JOIN_MS = const(10_000)  # a node that was just named has this time for its first report
-_BROKER_MS = const(60_000)  # after this time without the broker, another node may reach it
-_CUT_OFF_MS = const(1500)  # after this time without a leader, another node may serve
+_SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
+_MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
+_JOIN_MS = const(10_000)  # time allowed for a new gateway's first report
+_BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
+_CUT_OFF_MS = const(1500)  # resign after this long without a leader: another node may be appointed
 _ROUTER_MS = const(5000)
 _MOVE_MS = const(10_000)
 _CONNECT_MS = const(3000)
-_PAUSES = const(5)  # pauses between nodes that try in vain grow 5 times: 0, 1, 3, 7, 15, 31 s
-_AGAIN_MS = const(60_000)  # until a node tries again: by then, the others have tried
+_PAUSES = const(5)  # the backoff between failed appointments grows 5 times: 0, 1, 3, 7, 15, 31 s
+_RETRY_MS = const(60_000)  # delay before a failed node retries, so that the others can try first
 
 
 class GatewaySettings:
-    """The settings under `gateway`. `wifi`, `wifi_password`: of the router; `broker`: its IP
-    address; `port`; `user`, `password`: of the broker; `entities`: {key: {option: value}}, with
-    the options of Home Assistant, and `component`; `cluster_name`: the cluster's name. Raises
-    ConfigError."""
+    """The validated settings of the `gateway` table.
+
+    Attributes:
+        cluster_name: The cluster's name.
+        wifi, wifi_password: The SSID and password of the router's network.
+        broker, port: The broker's IP address and port.
+        user, password: The credentials for the broker.
+        entities: {key: {option: value}}, with Home Assistant's options and `component`.
+
+    Raises:
+        ConfigError: A setting is missing, invalid or unknown.
+    """
 
     def __init__(self, values, cluster_name):
         self.cluster_name = cluster_name
         if not isinstance(values, dict):
-            raise ConfigError("gateway is a table")
+            raise ConfigError("gateway must be a table")
         values = dict(values)
         self.wifi = pop_string(values, "wifi", 1, 32)
         self.wifi_password = pop_string(values, "wifi_password", 8, 63, "")
         self.broker = pop_string(values, "broker", 1, 63)
         parts = self.broker.split(".")
         if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
-            what = (
-                "broker is an address in numbers, like 192.168.1.5, not %r: boards look up no names"
-            )
-            raise ConfigError(what % self.broker)
+            text = "broker must be an IP address, like 192.168.1.5, not %r: boards do not use DNS"
+            raise ConfigError(text % self.broker)
         self.port = pop_int(values, "port", 1, 65535, 1883)
         if self.port == 8883:
-            raise ConfigError("port 8883 encrypts, for which boards lack the memory: use 1883")
+            raise ConfigError("port 8883 needs TLS, for which boards lack the memory: use 1883")
         self.user = pop_string(values, "user", 1, 64, "")
         self.password = pop_string(values, "password", 1, 64, "")
         self.entities = {}
@@ -84,31 +90,33 @@ class GatewaySettings:
         for name in entities if isinstance(entities, dict) else [entities]:
             key = int(name) if isinstance(name, str) and is_decimal(name) else name
             if name is entities or not isinstance(entities[name], dict):
-                raise ConfigError("entities has a table for each key: [gateway.entities.lamp]")
+                raise ConfigError("entities needs a table for each key: [gateway.entities.lamp]")
             try:
                 check_key(key)
             except ValueError as error:
                 raise ConfigError("entities: %s" % error)
             component = entities[name].get("component", "sensor")  # it becomes part of a topic
             if not isinstance(component, str) or not component.replace("_", "").isalpha():
-                what = "entities: component is a name like switch or binary_sensor, not %r"
-                raise ConfigError(what % (component,))
+                text = "entities: component must be a name like switch or binary_sensor, not %r"
+                raise ConfigError(text % (component,))
             self.entities[key] = entities[name]
         for name in values:
             raise ConfigError("unknown setting %r of gateway" % name)
 
 
 class GatewayError(Exception):
-    """This node cannot serve. The arguments are a kind of report, and its other number."""
+    """This node cannot be the gateway. The arguments are the kind of report and its number."""
 
 
 class GatewayWriter:
-    """Proposes the gateway's writes. It outlives the connections to the broker, so that a new
-    connection can wait for the last write of the previous one, and does not overtake it.
+    """The proposer of the gateway's writes.
+
+    It outlives each broker connection, so that a new connection can wait for the previous one's
+    last write instead of overtaking it.
 
     Attributes:
-        appointment: The appointment that writes are fenced by.
-        result: The result code of the last write; None while it is under way.
+        appointment: The appointment that fences the writes.
+        result: The result code of the last write, or None while it is in flight.
     """
 
     def __init__(self, replica) -> None:
@@ -126,7 +134,7 @@ class GatewayWriter:
 
 
 class Gateway:
-    """One node's part in serving the broker. It runs between the steps of the driver.
+    """One node's gateway logic, as leader and as appointee. It runs between driver steps.
 
     Args:
         replica: A firmware.replica.Replica.
@@ -144,24 +152,24 @@ class Gateway:
         self._router = router
         self._writer = GatewayWriter(replica)
         self._due_ms = 0
-        # While this node is named.
+        # State while this node is appointed.
         self._task = None  # the generator `_run`
-        self._again_ms = 0  # when it tries again
-        self._since_ms = None  # when it began to serve
-        self._own_report = None  # its report to the leader: kind, and the other number << 8
-        self._report_due_ms = 0  # when that is sent again
-        self._leader_seen_ms = 0  # when there was last a leader
-        # While this node leads.
-        self._appointee = None  # id of the node that is named; None: we do not lead
+        self._again_ms = 0  # when to retry after a failure
+        self._since_ms = None  # when it became active
+        self._own_report = None  # its report to the leader: kind | number << 8
+        self._report_due_ms = 0  # when to resend that report
+        self._leader_seen_ms = 0  # when a leader was last known
+        # State while this node is the leader.
+        self._appointee = None  # id of the appointed node; None if we are not the leader
         self._appointed_ms = 0
-        self._last_contact_ms = 0  # when that node was last heard
+        self._last_contact_ms = 0  # when that node was last reachable
         self._reported_ms = 0  # when it last reported
         self._last_report = None  # its last report
-        self._last = TRIES  # the last report of any node
-        self._tries = 0  # how many nodes were named in vain
+        self._last = TRIES  # the last report from any node
+        self._tries = 0  # appointments since a gateway was last active
 
     def poll(self, now_ms):
-        """Do what is due. Call this often; it never waits."""
+        """Advance the gateway without blocking. Call this after each driver step."""
         raft = self._replica.raft
         if self._task is not None:
             self._advance(self._task, now_ms)
@@ -184,33 +192,33 @@ class Gateway:
             self._send_report(raft, now_ms)
 
     def _appointment(self) -> int:
-        """The latest appointment that this node has applied; 0: there was none."""
+        """Return the latest appointment that this node has applied, or 0 if there is none."""
         return self._replica.raft.sessions.metadata[GATEWAY]
 
-    # The leader.
+    # The leader's side.
 
     def _appoint(self, raft, now_ms):
-        """Leader: name a node if none serves."""
-        server = self._appointment() & 0xFF
-        if self._appointee is None:  # we have just become the leader: believe that it serves
-            self._appointee, self._last_report = server, ACTIVE
+        """As leader, appoint a new gateway unless the current one is healthy."""
+        appointee = self._appointment() & 0xFF
+        if self._appointee is None:  # newly elected: assume that the gateway is active
+            self._appointee, self._last_report = appointee, ACTIVE
             self._last_contact_ms = self._reported_ms = now_ms
             self._appointed_ms = now_ms - _JOIN_MS
             self._tries = 0
             self._last = TRIES
         members = raft.configuration.voters + raft.configuration.learners
-        able = sorted([peer & 0xFF for peer in members if raft.is_recently_active(peer)])
-        if server in able or server == raft.id:
+        reachable = sorted([peer & 0xFF for peer in members if raft.is_recently_active(peer)])
+        if appointee in reachable or appointee == raft.id:
             self._last_contact_ms = now_ms
-        if server and self._is_appointee_healthy(now_ms):
+        if appointee and self._is_appointee_healthy(now_ms):
             return
-        if not able and raft.configuration.majority == 1:
-            able = [raft.id]  # there are no others who would miss their leader
+        if not reachable and raft.configuration.majority == 1:
+            reachable = [raft.id]  # alone, so no follower can miss its heartbeats
         pause_ms = ((1 << min(self._tries, _PAUSES)) - 1) * 1000
-        if not able or now_ms - self._appointed_ms < pause_ms:
+        if not reachable or now_ms - self._appointed_ms < pause_ms:
             return
-        chosen = ([peer for peer in able if peer > server] + able)[0]
-        if chosen != server:
+        chosen = ([peer for peer in reachable if peer > appointee] + reachable)[0]
+        if chosen != appointee:
             number = ((self._appointment() >> 8) + 1) % _APPOINTMENTS
             metadata = with_field(raft.sessions.metadata, GATEWAY, chosen | number << 8)
             try:
@@ -223,7 +231,7 @@ class Gateway:
             self._last = TRIES
 
     def _is_appointee_healthy(self, now_ms):
-        """True if the named node serves, or if another one would not do better."""
+        """Return True if the appointee is active, or if another node would do no better."""
         if self._last_report is None:
             return now_ms - self._appointed_ms < _JOIN_MS
         if now_ms - self._last_contact_ms >= _SILENT_MS or now_ms - self._reported_ms >= _MUTE_MS:
@@ -233,7 +241,7 @@ class Gateway:
         return self._last_report & 0xFF == ACTIVE
 
     def on_report(self, peer, report):
-        """Leader: node `peer` (id) reports `report`."""
+        """As leader, record a `report` from the node with id `peer`."""
         if peer == self._appointee:
             self._last_report = self._last = report
             self._reported_ms = self._replica.now_ms()
@@ -241,15 +249,15 @@ class Gateway:
                 self._tries = 0
 
     def status(self):
-        """The leader's answer to a POLL for GATEWAY_STATUS: see `read_status`."""
+        """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""
         if self._appointee is None:
             return b""
         return pack(_STATUS, self._appointee, self._channels.home, self._last)
 
-    # The node that is named.
+    # The appointee's side.
 
     def is_appointed(self):
-        """True if this node is to serve, as far as it knows."""
+        """Return True if this node is the appointed gateway, as far as it knows."""
         raft = self._replica.raft
         is_led = self._replica.now_ms() - self._leader_seen_ms < _CUT_OFF_MS
         return is_led and self._appointment() & 0xFF == raft.id
@@ -275,11 +283,11 @@ class Gateway:
         if report != self._own_report:
             self._own_report = report
             self._report_due_ms = 0
-            what = "active" if kind == ACTIVE else "not active: error %d, %d" % (kind, number)
-            print("raftnow: the MQTT gateway is", what)
+            state = "active" if kind == ACTIVE else "not active: error %d, %d" % (kind, number)
+            print("raftnow: the MQTT gateway is", state)
 
     def _advance(self, task, now_ms):
-        """Do the next part of the task."""
+        """Run the gateway task until it next yields, and report any failure."""
         try:
             next(task)
             return
@@ -287,17 +295,19 @@ class Gateway:
             self._own_report = None
         except GatewayError as failure:
             self._set_report(*failure.args)
-            self._again_ms = now_ms + _AGAIN_MS
+            self._again_ms = now_ms + _RETRY_MS
         except Exception as error:  # the broker may send anything, and must not stop the node
             print("raftnow: MQTT gateway:", repr(error))
             self._set_report(FAILED)
-            self._again_ms = now_ms + _AGAIN_MS
+            self._again_ms = now_ms + _RETRY_MS
         self._task = None
 
     def _run(self):
-        """Serve while this node is named. A generator that yields while it waits, as are those
-        below."""
-        # A node that was off may believe that it is still named.
+        """Act as the gateway while this node is appointed.
+
+        This and the methods below are generators that yield while they wait.
+        """
+        # A node that was offline may wrongly believe that it is still appointed.
         yield from self._catch_up()
         if not self.is_appointed():
             return
@@ -311,17 +321,17 @@ class Gateway:
             self._router.leave(self._channels.home)
 
     def _catch_up(self):
-        """Apply all that was committed before now."""
+        """Wait until everything that was committed before this call is applied."""
         answers = []
         while answers != [codes.COMMITTED] and self.is_appointed():
             answers.clear()
             self._replica.read(answers.append)
-            yield  # even if the answer is there: it may be BUSY
+            yield  # yield even if the answer came at once, as it may be BUSY
             while not answers:
                 yield
 
     def _wait(self, is_done, ms):
-        """Wait until `is_done()`, at most `ms`; True if it is done."""
+        """Wait up to `ms` for `is_done()`. Return False on timeout."""
         end_ms = self._replica.now_ms() + ms
         while not is_done():
             if self._replica.now_ms() >= end_ms:
@@ -330,7 +340,7 @@ class Gateway:
         return True
 
     def _join(self):
-        """Join the router's network, and have the cluster on its channel."""
+        """Join the router's network, and move the cluster to its channel if necessary."""
         router, channels = self._router, self._channels
         for _ in range(2):
             yield from self._search()
@@ -343,16 +353,16 @@ class Gateway:
         raise GatewayError(FAR_CHANNEL, channel)
 
     def _search(self):
-        """Find the router and join its network. This node is deaf until it has found it."""
+        """Scan for the router and join its network. No frames are received during the scan."""
         replica, router = self._replica, self._router
         raft = replica.raft
         is_needed = yield from self._majority_needs_us()
-        # If the majority needs us, this read needs our ack: the leader's quorum timer starts anew.
+        # If the quorum needs us, this read needs our ack, which resets the leader's quorum timer.
         yield from self._catch_up()
         if not self.is_appointed() or raft.role == codes.LEADER and raft.configuration.majority > 1:
             raise GatewayError(TRIES)
         began_ms = replica.now_ms()
-        # After that, one heartbeat has to reach us, and our ack the leader.
+        # Leave time for one heartbeat to reach us, and for our ack to reach the leader.
         deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
         router.join()
         while not router.is_connected():
@@ -364,7 +374,7 @@ class Gateway:
             yield
 
     def _majority_needs_us(self):
-        """True unless we overhear a majority of the other voters within an election timeout."""
+        """Return True unless we overhear a quorum of other voters within an election timeout."""
         raft = self._replica.raft
         configuration = raft.configuration
         if raft.identity not in configuration.voters or configuration.majority == 1:
@@ -379,7 +389,7 @@ class Gateway:
         return not (yield from self._wait(others_suffice, raft.settings.election_max_ms))
 
     def _run_connection(self):
-        """Connect to the broker, and stay until the connection ends."""
+        """Connect to the broker, and serve the connection until it ends."""
         from raftnow.firmware.gateway.entities import BrokerConnection
         from raftnow.firmware.gateway.mqtt import BrokerRejected
 
@@ -393,8 +403,8 @@ class Gateway:
             connection = BrokerConnection(
                 replica, self._neighbours, self._settings, stream, self._writer
             )
-            # So `connection` never sees the result FENCED: the broker keeps that change for the
-            # next one.
+            # Checking the appointment first ensures that `connection` never sees the result FENCED,
+            # so the broker keeps that command for the next gateway.
             while (
                 self._appointment() == appointment
                 and self.is_appointed()
@@ -415,18 +425,24 @@ class Gateway:
         if not self._router.is_connected():
             raise GatewayError(NO_ROUTER, self._router.failure_reason())
         if self.is_appointed():
-            # Another node may be connected already: wait until we hear that it was named.
+            # Another node may have taken over the session: wait for news of its appointment.
             yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)
 
 
 def read_status(data):
-    """(named node, channel of the cluster, kind of its report, the report's other number) from
-    what `Gateway.status` returns; None if no node is named. Raises ValueError if `data` is
-    damaged."""
+    """Decode the result of `Gateway.status`.
+
+    Returns:
+        (appointed node's id, cluster's channel, kind of report, report's number), or None if `data`
+        is empty.
+
+    Raises:
+        ValueError: `data` is malformed.
+    """
     if not data:
         return None
     try:
-        server, channel, report = unpack(_STATUS, data)
+        appointee, channel, report = unpack(_STATUS, data)
     except Exception:
-        raise ValueError("not about the MQTT broker: %d bytes" % len(data))
-    return server, channel, report & 0xFF, report >> 8
+        raise ValueError("malformed gateway status: %d bytes" % len(data))
+    return appointee, channel, report & 0xFF, report >> 8

@@ -1,7 +1,7 @@
-"""As much of MQTT 5 as a board needs.
+"""A minimal MQTT 5 client for boards.
 
-Messages are sent in portions, each followed by a ping. The next portion waits for the ping's
-answer: more data on its way would take memory that Wi-Fi needs.
+Messages are sent in batches, each followed by a ping. The next batch waits for the ping response,
+because more data in flight would use memory that Wi-Fi needs.
 """
 
 import select
@@ -12,32 +12,31 @@ from struct import pack
 from raftnow.raft.message import const
 
 _READ = const(512)
-_PORTION = const(1400)  # bytes
-_PACKET_MAX = const(1024)  # bytes; a broker that sends a longer packet is disconnected
+_BATCH_BYTES = const(1400)  # bytes per batch
+_PACKET_MAX = const(1024)  # bytes; a longer packet from the broker ends the connection
 _LENGTH_SIZE_MAX = const(4)  # bytes of a variable-length integer (MQTT 5, 1.5.5)
-RECEIVE_MAXIMUM = const(8)  # the broker sends at most this many messages before we acknowledge one
-_IDLE_MS = const(1000)  # from one ping to the next, whatever is received meanwhile
-_KEEP_ALIVE_MS = const(2500)  # the same while a ping is unanswered
-_GONE_MS = const(5000)  # a ping is unanswered and no packet comes for this time: the broker is gone
-_BACKLOG_MS = const(60_000)  # how long the answer to a ping may wait behind other packets
-# After 1.5 times this time without a packet, the broker ends the connection.
+RECEIVE_MAXIMUM = const(8)  # most unacknowledged messages that the broker may send
+_IDLE_MS = const(1000)  # ping interval, regardless of incoming traffic
+_KEEP_ALIVE_MS = const(2500)  # ping interval while a ping is unanswered
+_GONE_MS = const(5000)  # timeout while a ping is unanswered and no packet arrives
+_BACKLOG_MS = const(60_000)  # how long a ping response may be queued behind other packets
+# The broker disconnects after 1.5 times this interval without a packet.
 _KEEP_ALIVE_S = const(5)
 
 _CONNECT, _CONNACK, _PUBLISH, _PUBACK = const(0x10), const(0x20), const(0x30), const(0x40)
 _SUBSCRIBE, _PINGREQ, _PINGRESP, _DISCONNECT = const(0x82), const(0xC0), const(0xD0), const(0xE0)
 
-# Options of a subscription, both without our own messages.
-STATE_OPTIONS = const(0x04)  # at most once, and first what the broker has kept
-COMMAND_OPTIONS = const(0x25)  # at least once, and only new messages
+# Subscription options. Both set No Local, which excludes our own messages.
+STATE_OPTIONS = const(0x04)  # QoS 0, with retained messages
+COMMAND_OPTIONS = const(0x25)  # QoS 1, without retained messages
 
 
 class BrokerRejected(Exception):
-    """The broker has ended the connection. The argument is its reason code."""
+    """The broker rejected or closed the connection. The argument is the MQTT reason code."""
 
 
 class Stream:
-    """A TCP connection to `host`, an IP address, that never waits. All methods raise OSError when
-    it is broken."""
+    """A non-blocking TCP connection to the IP address `host`. Methods raise OSError if it fails."""
 
     def __init__(self, host, port):
         self._socket = socket.socket()
@@ -51,24 +50,24 @@ class Stream:
         self._poller = select.poll()
         self._poller.register(self._socket, select.POLLIN | select.POLLOUT)
 
-    def _can(self, what):
-        return any([events & what for _, events in self._poller.poll(0)])
+    def _can(self, mask):
+        return any([events & mask for _, events in self._poller.poll(0)])
 
     def is_open(self):
-        """True as soon as the other end has answered."""
+        """Return True once the peer has answered the connection attempt."""
         return self._can(select.POLLOUT)
 
     def read(self):
-        """The bytes that have come, at most _READ."""
+        """Return up to _READ bytes that have arrived, or b"" if there are none."""
         if not self._can(select.POLLIN):
             return b""
         data = self._socket.recv(_READ)
         if not data:
-            raise OSError("closed by the other end")
+            raise OSError("closed by the peer")
         return data
 
     def write(self, data):
-        """Send `data`, or its beginning; return how many bytes."""
+        """Send as much of `data` as possible, and return the number of bytes sent."""
         try:
             return self._socket.send(data)
         except OSError as error:
@@ -81,23 +80,31 @@ class Stream:
 
 
 class MqttClient:
-    """`stream`: a Stream; `name`: the client id. If another client connects with the same one, the
-    broker ends this connection, and gives the other one the messages that are not acknowledged.
-    `user`: (name, password), empty strings if there is none. `will`: (topic, text) that the broker
-    sends if no client of that name is connected for `gone_s`."""
+    """A non-blocking MQTT client with a persistent session.
+
+    Args:
+        stream: An open Stream.
+        name: The client id. If another client connects with the same id, the broker closes this
+            connection and redelivers the unacknowledged messages to that client.
+        user: (user name, password), both empty for an anonymous connection.
+        will: (topic, text) that the broker publishes if no client with this id is connected for
+            `gone_s`.
+        gone_s: The will delay and the session expiry interval, in seconds.
+        now_ms: The current time.
+    """
 
     def __init__(self, stream, name, user, will, gone_s, now_ms):
         self._stream = stream
         self._in = b""
-        self._out = []  # packets to send; joined, they would need a large free block of memory
-        self._out_size = 0  # bytes of all these
+        self._out = []  # packets to send; joining them would need a large contiguous allocation
+        self._out_size = 0  # their total size in bytes
         self._is_connected = False  # the broker has accepted the connection
-        self._unanswered = 1  # pings; at first, the CONNECT
+        self._unanswered = 1  # unanswered pings; initially the CONNECT
         self._waits_since_ms = now_ms  # when `_unanswered` was last 0
         self._pinged_ms = now_ms
         self._received_ms = now_ms
         self._needs_ping = False  # a packet was queued after the last ping
-        # The will is retained, and is sent late: another node may connect before.
+        # The will is retained, and delayed so that another node can connect first.
         flags = 0x24 | (0xC0 if user[0] else 0)
         body = _text("MQTT") + pack(">BBH", 5, flags, _KEEP_ALIVE_S)
         body += pack(">BBIBIBH", 13, 0x11, gone_s, 0x27, _PACKET_MAX, 0x21, RECEIVE_MAXIMUM)
@@ -117,33 +124,43 @@ class MqttClient:
         self._out_size += len(self._out[-1])
         self._needs_ping = kind != _PINGREQ and kind != _CONNECT
 
-    def publish(self, topic, text, is_kept=True):
-        """Send `text` to `topic`. `is_kept`: the broker keeps it for later subscribers."""
-        self._enqueue(_PUBLISH | is_kept, _text(topic) + b"\0" + text.encode())
+    def publish(self, topic, text, retain=True):
+        """Queue `text` for publication to `topic`. `retain` sets the retain flag."""
+        self._enqueue(_PUBLISH | retain, _text(topic) + b"\0" + text.encode())
 
     def subscribe(self, options):
-        """`options`: {filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
+        """Subscribe to `options`, which is {topic filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
         body = b"\0\1\0"
         for topic in options:
             body += _text(topic) + bytes([options[topic]])
         self._enqueue(_SUBSCRIBE, body)
 
     def acknowledge(self, number):
-        """The message with this number is done: the broker can forget it."""
+        """Acknowledge the message with packet id `number`, so that it is not redelivered."""
         self._enqueue(_PUBACK, pack(">H", number))
 
     def has_space(self):
-        """True if the broker has got the last portion, and the next one is not full."""
-        return self._is_connected and not self._unanswered and self._out_size < _PORTION
+        """Return True if the broker has received the last batch, and the next is not full."""
+        return self._is_connected and not self._unanswered and self._out_size < _BATCH_BYTES
 
     def is_flushed(self) -> bool:
-        """True if the broker has processed every packet so far."""
+        """Return True if the broker has processed every packet so far."""
         return not self._unanswered and not self._needs_ping
 
-    def poll(self, now_ms, hears=True):
-        """Send packets that wait, and return the next message, (topic, data, number), or None. A
-        number other than 0 has to be acknowledged. `hears`: False to take no message now. Raises
-        BrokerRejected, OSError."""
+    def poll(self, now_ms, can_receive=True):
+        """Send queued packets, and receive at most one message.
+
+        Args:
+            now_ms: The current time.
+            can_receive: False to receive nothing in this call (backpressure).
+
+        Returns:
+            (topic, data, packet id) or None. A nonzero packet id must be acknowledged.
+
+        Raises:
+            BrokerRejected: The broker rejected or closed the connection.
+            OSError: The connection failed or timed out, or a packet was malformed.
+        """
         if self._is_connected:
             self._ping_if_due(now_ms)
         while self._out:
@@ -154,8 +171,8 @@ class MqttClient:
                 break
             self._out.pop(0)
         message = None
-        # Messages cause answers, so take none from a broker that does not read them.
-        if hears and self._out_size < _PORTION:
+        # Messages cause responses, so stop receiving while the broker is not reading them.
+        if can_receive and self._out_size < _BATCH_BYTES:
             try:
                 message = self._receive(now_ms)
             except (IndexError, ValueError):
@@ -167,7 +184,7 @@ class MqttClient:
         return message
 
     def _ping_if_due(self, now_ms: int) -> None:
-        """The broker's keep-alive timer counts only packets that we send (MQTT 5, 3.1.2.10)."""
+        """Ping even while receiving: keep-alive counts only our packets (MQTT 5, 3.1.2.10)."""
         idle_ms = now_ms - self._pinged_ms
         if self._unanswered:
             if idle_ms < _KEEP_ALIVE_MS:
@@ -183,7 +200,7 @@ class MqttClient:
     def _receive(self, now_ms: int) -> tuple | None:
         """Handle at most one packet; return it if it is a message."""
         packet = self._next()
-        if packet is None:  # read more only then: outside the heap, it takes no memory of ours
+        if packet is None:  # read only now: data left in the socket uses none of our heap
             self._in += self._stream.read()
             packet = self._next()
         if packet is None:
@@ -203,8 +220,10 @@ class MqttClient:
         return None
 
     def _next(self):
-        """(kind, body) of the next packet; None if it has not come completely. Raises ValueError
-        if it is too long, so that `_in` never exceeds _PACKET_MAX + _READ bytes."""
+        """Return (kind, body) of the next packet, or None if it is incomplete.
+
+        Raises ValueError if it is too long, so that `_in` never exceeds _PACKET_MAX + _READ bytes.
+        """
         size, begin = _length(self._in, 1)
         if size > _PACKET_MAX - begin:
             raise ValueError("packet too long")
@@ -226,8 +245,10 @@ def _text(text):
 
 
 def _length(data, at):
-    """(length that is encoded at `at`, where it ends); (0, 0) if it has not come completely.
-    Raises ValueError if it is malformed."""
+    """Decode the variable-length integer at offset `at`. Raises ValueError if it is malformed.
+
+    Return (value, end offset), or (0, 0) if it is incomplete.
+    """
     length = shift = 0
     while at < len(data):
         if shift == 7 * _LENGTH_SIZE_MAX:
@@ -241,8 +262,7 @@ def _length(data, at):
 
 
 def _message(kind, body):
-    """(topic, data, number) of a PUBLISH packet. Raises IndexError or ValueError if it is
-    malformed."""
+    """Parse a PUBLISH into (topic, data, packet id). Raises IndexError or ValueError."""
     at = 2 + (body[0] << 8 | body[1])
     topic = str(body[2:at], "utf-8")
     number = 0

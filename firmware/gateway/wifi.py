@@ -1,12 +1,14 @@
-"""The home's Wi-Fi, for the active gateway. ESP-NOW uses the same radio, so the
-cluster has to be on the router's channel. While a node searches for the router, it hears no other
-nodes for up to 2.4 s."""
+"""The active gateway's connection to the Wi-Fi router.
+
+ESP-NOW shares the radio, so the cluster must be on the router's channel. While a node scans for the
+router, it receives no frames from other nodes for up to 2.4 s.
+"""
 
 import network
 
 
 class Router:
-    """`radio`: a firmware.radio.espnow.EspNowRadio; `ssid`, `password`: of the router's network."""
+    """The Wi-Fi network `ssid`, reached through `radio` (firmware.radio.espnow.EspNowRadio)."""
 
     def __init__(self, radio, ssid, password):
         self._radio = radio
@@ -14,31 +16,31 @@ class Router:
         self._wlan = network.WLAN(network.STA_IF)
 
     def join(self):
-        """Begin to join the network."""
-        self._wlan.config(reconnects=0)  # else the driver would search for a lost router for ever
+        """Start to join the network, without blocking."""
+        self._wlan.config(reconnects=0)  # or the Wi-Fi driver would scan for a lost router forever
         self._wlan.connect(*self._wanted)
 
     def is_connected(self):
-        """True while this node is in the router's network."""
+        """Return True while this node is connected to the network."""
         return self._wlan.isconnected()
 
     def failure_reason(self):
-        """MicroPython's status. It names the reason some seconds after a failure."""
+        """Return the WLAN status, which gives the reason a few seconds after a failure."""
         return self._wlan.status()
 
     def settle(self):
-        """After joining: hear the other nodes again. Returns the router's channel."""
+        """Resume ESP-NOW reception after joining, and return the router's channel."""
         self._wlan.config(pm=network.WLAN.PM_NONE)
         self._radio.follow()
         return self._radio.channel
 
     def leave(self, channel):
-        """Leave the network, and go back to `channel` of the cluster."""
+        """Leave the network, and return to the cluster's `channel`."""
         self._wlan.disconnect()
         self._radio.return_to(channel)
 
     def connect(self, host, port):
-        """A Stream to the broker."""
+        """Open a Stream to the broker."""
         from raftnow.firmware.gateway.mqtt import Stream  # only the active gateway loads it
 
         return Stream(host, port)

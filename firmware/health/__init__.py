@@ -1,1 +1,1 @@
-"""Keeps a board running: restarts after crashes, safe mode, the watchdog, and counts."""
+"""Keeping a board running: restarts after crashes, safe mode, the watchdog, and counters."""

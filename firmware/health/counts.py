@@ -1,44 +1,44 @@
-"""What a node has counted since its start: its frames, and the wear of its flash.
+"""A node's counters since boot: frame counters and flash wear.
 
-A client polls for one of the two. The answer is a u32 for each number, in the order of these names.
+A client polls for either set. The answer has one u32 per counter, in the order of the names below.
 """
 
 from struct import pack_into, unpack_from
 
 from raftnow.raft.wire import DROP_REASONS
 
-# Authentic frames that the node ignored. "late": proposals that it left unread, as frames came
-# faster than it could read them.
+# Reasons for dropping an authentic frame. "late" counts proposals that were skipped because frames
+# arrived faster than the node could read them.
 DRIVER_DROP_REASONS = ("replay", "unverified", "own", "no node", "contradiction", "late")
-# What firmware.radio.espnow.EspNowRadio.counts() returns, in this order.
+# The counters of firmware.radio.espnow.EspNowRadio.counts(), in order.
 RADIO = (
-    "received",  # frames taken from the receive buffer
-    "buffer full",  # frames that found no space in it
-    "buffer lost",  # frames in it when it was damaged, or not read yet
+    "received",  # frames read from the receive buffer
+    "buffer full",  # frames dropped because it was full
+    "buffer lost",  # frames that were in it when it was corrupted, or are still unread
     "buffer resets",
-    "sent",  # frames that the radio took
-    "send busy",  # frames that it had no space for
+    "sent",  # frames that the radio accepted
+    "send busy",  # frames rejected because its queue was full
     "send failed",
 )
 WEAR = (
-    "years",  # that the flash lasts at this rate; 0: more than 1000, or not known yet
-    "sectors",  # that the journal has
-    "ready",  # of them, erased ahead
-    "dirty",  # of them, to be erased in a quiet moment
-    "bad",  # of them, cannot be erased or read
+    "years",  # flash lifetime at the current rate; 0 if over 1000 or not yet known
+    "sectors",  # sectors in the journal
+    "ready",  # sectors erased in advance
+    "dirty",  # sectors awaiting a background erase
+    "bad",  # sectors that cannot be erased or read
     "erases",
     "lifetime erases",  # since the flash was new, as far as the node knows
     "forced",  # erases that a write had to wait for
     "records",
     "bytes",
-    "saves",  # writes that somebody waited for
-    "save ms",  # the time that all saves took
-    "save ms max",  # the time that the longest one took
+    "saves",  # synchronous writes
+    "save ms",  # total duration of all saves
+    "save ms max",  # duration of the longest save
 )
 
 
 def encode(codec_drops, driver_drops, radio):
-    """`codec_drops`, `driver_drops`: dicts by reason; `radio`: numbers as RADIO names them."""
+    """Encode the frame counters: two {reason: count} dicts, and the counters named in RADIO."""
     numbers = [codec_drops[name] for name in DROP_REASONS]
     numbers += [driver_drops[name] for name in DRIVER_DROP_REASONS]
     numbers += radio
@@ -46,7 +46,7 @@ def encode(codec_drops, driver_drops, radio):
 
 
 def encode_wear(storage, uptime_s):
-    """The numbers of WEAR for a `firmware.storage.base.JournalStorage`."""
+    """Encode the WEAR counters of a `firmware.storage.base.JournalStorage`."""
     return _pack(
         (
             storage.years(uptime_s) or 0,
@@ -74,17 +74,17 @@ def _pack(numbers):
 
 
 def decode(data):
-    """What `encode` has made: {name: number}. Raises ValueError if numbers are missing."""
+    """Decode the result of `encode` into {name: count}. Raises ValueError if it is too short."""
     return _unpack(data, DROP_REASONS + DRIVER_DROP_REASONS + RADIO)
 
 
 def decode_wear(data):
-    """What `encode_wear` has made: {name: number}. Raises ValueError if numbers are missing."""
+    """Decode the result of `encode_wear` into {name: count}. Raises ValueError if too short."""
     return _unpack(data, WEAR)
 
 
 def _unpack(data, names):
-    """Newer firmware may send more numbers: they are ignored."""
+    """Decode one counter per name, ignoring any extra counters from newer firmware."""
     if len(data) < 4 * len(names):
-        raise ValueError("not the counts of a node: %d bytes" % len(data))
+        raise ValueError("malformed counters: %d bytes" % len(data))
     return {name: unpack_from("<I", data, 4 * i)[0] for i, name in enumerate(names)}

@@ -1,7 +1,7 @@
-"""The crash log, and the number of crashes in a row.
+"""The crash log and the count of consecutive crashes.
 
-The number is in NVS. The log is two files of limited size: when the newer one is full, it replaces
-the older one. Imports nothing of ours, so that the log works even if other modules are broken.
+The count is kept in NVS. The log rotates between two files of limited size. This module imports
+nothing from raftnow, so that logging works even if other modules are broken.
 """
 
 import io
@@ -10,9 +10,9 @@ import os
 LOG = "crash.log"
 OLD_LOG = "crash.old"
 LOG_MAX = 4096  # bytes in each file
-_ENTRY_MAX = 1500  # bytes: the traceback of a deep recursion repeats itself
+_ENTRY_MAX = 1500  # bytes; truncates the repetitive traceback of a deep recursion
 
-CRASHES_MAX = 3  # after this many crashes in a row, the board stays at the prompt
+CRASHES_MAX = 3  # after this many consecutive crashes, the board enters safe mode
 
 CAUSES = ("unknown", "power on", "reset", "watchdog", "deep sleep", "soft reset")
 _RESET = 2
@@ -20,8 +20,10 @@ _WATCHDOG = 3
 
 
 class Crashes:
-    """Counts starts and crashes in `numbers`, a firmware.storage.nvs.NvsIntegers. If that is None,
-    nothing is counted."""
+    """Boot and crash counters in `numbers`, a firmware.storage.nvs.NvsIntegers.
+
+    If `numbers` is None, nothing is counted.
+    """
 
     def __init__(self, numbers):
         self._numbers = numbers
@@ -29,30 +31,36 @@ class Crashes:
         self._can_count = True
 
     def starts(self):
-        """How often the firmware has started on this board."""
+        """Return how often the firmware has started on this board."""
         return self.get("starts")
 
     def began(self):
-        """The firmware starts now."""
+        """Record that the firmware is starting."""
         self._can_count = self.set("starts", (self.starts() + 1) & 0x3FFFFFFF)
         self.set("running", 1)
 
     def ended(self):
-        """The firmware has ended without a crash."""
+        """Record that the firmware has stopped without a crash."""
         self.set("running", 0)
 
     def crashed(self):
-        """The firmware has crashed. Returns False if that could not be counted."""
+        """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
         return self.set("crashes", self.get("crashes") + 1)
 
     def forget(self):
-        """The firmware runs well: count crashes from 0 again."""
+        """Reset the count of consecutive crashes."""
         self.set("crashes", 0)
 
     def count_unlogged(self, cause):
-        """Call this first at boot: counts a crash that the firmware could not log itself. Returns
-        what happened, None if there was none. `cause`: of machine.reset_cause()."""
+        """Count a crash that the firmware could not log itself. Call this first at boot.
+
+        Args:
+            cause: The result of machine.reset_cause().
+
+        Returns:
+            A description of the crash, or None if there was none.
+        """
         self._was_reset = cause in (_RESET, _WATCHDOG)
         if not self.get("running"):
             return None
@@ -66,33 +74,42 @@ class Crashes:
         return None
 
     def consecutive(self):
-        """Crashes since the firmware last ran well."""
+        """Return the number of crashes since the firmware last ran stably."""
         return self.get("crashes")
 
     def is_last_try(self) -> bool:
-        """True if one more crash would leave the board at the prompt. If NVS is full, so that
-        crashes cannot be counted, that is assumed after any reset."""
+        """Return True if one more crash would put the board in safe mode.
+
+        If NVS is full, so that crashes cannot be counted, this is assumed after any reset.
+        """
         return self.consecutive() >= CRASHES_MAX - 1 or (self._was_reset and not self._can_count)
 
     def limit_reached(self):
-        """True after CRASHES_MAX crashes in a row, but only once: the next boot tries again."""
+        """Return True after CRASHES_MAX consecutive crashes, but only once: next boot retries."""
         if self.consecutive() < CRASHES_MAX:
             return False
         self.forget()
         return True
 
     def get(self, name):
-        """The saved number `name`, 0 if there is none."""
+        """Return the stored integer `name`, or 0 if there is none."""
         return 0 if self._numbers is None else self._numbers.get(name)
 
     def set(self, name, value):
-        """Save number `name`. Returns False if that fails."""
+        """Store the integer `name`. Return False on failure."""
         return self._numbers is not None and self._numbers.set(name, value)
 
 
-def write(head, tell=None):
-    """Append an entry to the log: the line `head`, then what `tell(stream)` writes, up to a limit.
-    If the flash is full, older entries are deleted. Raises OSError."""
+def write(head, write_details=None):
+    """Append an entry of bounded size to the log. If the flash is full, delete older entries.
+
+    Args:
+        head: The entry's first line.
+        write_details: If given, `write_details(stream)` writes details, such as a traceback.
+
+    Raises:
+        OSError: The entry could not be written even after deleting the old ones.
+    """
     try:
         if os.stat(LOG)[6] > LOG_MAX - _ENTRY_MAX:
             os.rename(LOG, OLD_LOG)
@@ -100,20 +117,20 @@ def write(head, tell=None):
         pass  # there is no log yet
     for path in (OLD_LOG, LOG):
         try:
-            _append(head, tell)
+            _append(head, write_details)
             return
         except OSError:
             _remove(path)
-    _append(head, tell)
+    _append(head, write_details)
 
 
-def _append(head, tell):
+def _append(head, write_details):
     with open(LOG, "ab") as file:
         stream = _Bounded(file, _ENTRY_MAX - 1)
         stream.write(head.encode())
         stream.write(b"\n")
-        if tell is not None:
-            tell(stream)
+        if write_details is not None:
+            write_details(stream)
         file.write(b"\n")
 
 
@@ -125,7 +142,7 @@ def _remove(path):
 
 
 class _Bounded(io.IOBase):
-    """Writes at most `free_bytes` bytes to `file`, and drops the rest."""
+    """A stream that writes at most `free_bytes` bytes to `file`, and discards the rest."""
 
     def __init__(self, file, free_bytes):
         self._file = file

@@ -1,22 +1,25 @@
-"""What a board does between two steps of its work: feed the watchdog, check that the radio still
-works, collect garbage.
+"""Housekeeping between two steps: feeding the watchdog, checking the radio, collecting garbage.
 
-Imports nothing of ours: it is loaded before the patches that could change that.
+This module imports nothing from raftnow, because it is loaded before patches are installed.
 """
 
-HEALTHY_MS = 60_000  # after running for this time, earlier crashes are forgotten
+HEALTHY_MS = 60_000  # uptime after which the crash count is reset
 _DEAF_MS = 60_000
-_CLUSTER_FRAMES = 1000  # a cluster sends so many within minutes, a sensor next door within days
-_GARBAGE_BYTES = 1200  # that a frame and its answer leave behind, about
+_CLUSTER_FRAMES = 1000  # a cluster sends this many in minutes, an unrelated sensor in days
+_GARBAGE_BYTES = 1200  # approximate garbage from one frame and its response
 
 
 class Watchdog:
-    """Feeds the hardware's watchdog, but only while the loop makes progress. Otherwise the board
-    would keep its place in the cluster and do nothing. Its restart counts as a crash
-    (firmware.health.supervisor).
+    """A feeder for the hardware watchdog, which feeds it only while the loop makes progress.
 
-    `feed()`: the hardware's; `forget_crashes()`: called once, after HEALTHY_MS; `now_ms`, as all
-    times here: milliseconds that never wrap."""
+    A stuck node would otherwise remain a member of the cluster while doing nothing. A watchdog
+    reset counts as a crash (firmware.health.supervisor).
+
+    Args:
+        feed: Feeds the hardware watchdog.
+        forget_crashes: Called once, after HEALTHY_MS.
+        now_ms: The current time. All times here are milliseconds that never wrap.
+    """
 
     def __init__(self, feed, forget_crashes, now_ms):
         self.feed = feed
@@ -25,8 +28,11 @@ class Watchdog:
         self._due_ms = None
 
     def check(self, due_ms, now_ms):
-        """The loop has made a step, and has more to do at `due_ms`. If that is over and the same as
-        after the step before, nothing was done: the watchdog gets no food."""
+        """Feed the watchdog after a step whose next deadline is `due_ms`.
+
+        If that deadline has passed and is unchanged since the previous step, the loop made no
+        progress, and the watchdog is not fed.
+        """
         if due_ms <= now_ms and due_ms == self._due_ms:
             return
         self._due_ms = due_ms
@@ -37,9 +43,10 @@ class Watchdog:
 
 
 class RadioCheck:
-    """Finds out that a `radio` (firmware.radio.espnow.EspNowRadio) needs a restart of the board.
+    """A detector for faults of `radio` (an EspNowRadio) that only a restart can fix.
 
-    When ESP-NOW is short of memory, it may stop receiving without an error (micropython #18224)."""
+    When ESP-NOW is short of memory, it may stop receiving without an error (micropython #18224).
+    """
 
     def __init__(self, radio):
         self._radio = radio
@@ -47,27 +54,33 @@ class RadioCheck:
         self._received_ms = 0
 
     def failure(self, now_ms, may_be_alone=False):
-        """What is wrong, None if nothing is. `may_be_alone`: it is normal to hear nobody now.
+        """Return a description of the radio's fault, or None if it is healthy.
 
-        A board that is really alone restarts only once: after that, it has heard no cluster yet."""
+        `may_be_alone` means that receiving nothing is normal right now. A board that really is
+        alone restarts only once, because the check starts only after _CLUSTER_FRAMES frames.
+        """
         radio = self._radio
         if radio.is_silent:
-            return "its radio sends nothing any more"
+            return "its radio has stopped sending"
         if radio.received != self._received:
             self._received = radio.received
             self._received_ms = now_ms
         if self._received < _CLUSTER_FRAMES or may_be_alone:
             return None
         if now_ms - self._received_ms >= _DEAF_MS:
-            return "it has heard nobody for a minute"
+            return "it has received nothing for a minute"
         return None
 
 
 class IdleGc:
-    """Collects garbage in quiet moments, so that this seldom delays an answer. If the heap is full
-    earlier, MicroPython collects by itself.
+    """Garbage collection in idle periods, so that it rarely delays a response.
 
-    `collect()` and `free()` (bytes): those of the heap."""
+    If the heap fills up earlier, MicroPython still collects automatically.
+
+    Args:
+        collect: Runs a garbage collection.
+        free: Returns the free heap in bytes.
+    """
 
     def __init__(self, collect, free):
         self._collect = collect
@@ -75,11 +88,11 @@ class IdleGc:
         self._collect_now(0)
 
     def collect_if_quiet(self, received, is_quiet):
-        """`received`: frames since boot; `is_quiet()`: True if nobody waits for this board."""
+        """Collect if that is due after `received` frames since boot, and `is_quiet()` is true."""
         if received >= self._due and is_quiet():
             self._collect_now(received)
 
     def _collect_now(self, received):
         self._collect()
-        # The next time is due when half of the heap is used: the other half is for busy times.
+        # Collect again when half of the free heap is used. The other half is for busy periods.
         self._due = received + self._free() // 2 // _GARBAGE_BYTES + 1

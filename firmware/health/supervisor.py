@@ -1,8 +1,8 @@
-"""Starts the firmware, and restarts it after a crash: a board must never be on and do nothing.
+"""The supervisor, which starts the firmware and restarts it after a crash, so no board sits idle.
 
-boot.py asks `needs_safe_mode`, and main.py calls `run`. After an error, there is an entry in the
-crash log, and the board restarts after a pause. It stays at the prompt (safe mode) if a person
-holds the BOOT button, after three crashes in a row, or if a restart would not help.
+boot.py calls `needs_safe_mode`, and main.py calls `run`. An unhandled error is written to the crash
+log, and the board restarts after a pause. It stays at the REPL (safe mode) if the BOOT button is
+held, after three consecutive crashes, or if a restart would not help.
 """
 
 import gc
@@ -20,11 +20,11 @@ from raftnow.firmware.health.housekeeping import Watchdog
 from raftnow.firmware.storage import nvs
 
 _CONFIG = "config.json"
-_BUTTON = "button"  # this setting is a GPIO, -1 if there is no button
-# GPIO of the BOOT button (low while held) by a part of the chip's name. Other chips have it at 0.
+_BUTTON = "button"  # the setting with the button's GPIO, or -1 for none
+# The BOOT button's GPIO (active low) by chip name. Other chips use GPIO 0.
 _BUTTONS = (("C2", 9), ("C3", 9), ("C6", 9), ("C5", 28))
-_RESTART_AFTER_MS = 1000  # the crash log is on flash: restarts in a loop must not wear it out
-_UNCOUNTED_AFTER_MS = 60000  # the same if crashes cannot be counted, so that the loop never ends
+_RESTART_AFTER_MS = 1000  # slows down a crash loop, whose log entries would wear out the flash
+_UNCOUNTED_AFTER_MS = 60000  # longer if crashes cannot be counted, as the loop then never ends
 _DAY_MS = 86_400_000
 _REPR_MAX = 200
 
@@ -34,7 +34,7 @@ clock = MonotonicClock()
 
 
 def needs_safe_mode():
-    """True if the board has to stay at the prompt. Prints and logs why. boot.py calls this."""
+    """Return True if the board must stay at the REPL, and print and log the reason."""
     why = None
     lost = get_crashes().count_unlogged(machine.reset_cause())
     if lost:
@@ -56,9 +56,12 @@ def needs_safe_mode():
 
 
 def run(start):
-    """Start the firmware. `start()` sets up the board and returns (`run`, None), where `run()` does
-    not return; or (None, why) if the board has to stay at the prompt. If one of them raises, that
-    is a crash: it is logged and counted, and the board restarts."""
+    """Run the firmware. If it raises, log and count the crash, and restart the board.
+
+    Args:
+        start: Initialises the board. It returns (run, None), where `run()` never returns, or (None,
+            reason) if the board must stay at the REPL.
+    """
     get_crashes().began()
     try:
         patch = get_crashes().get(nvs.PATCH)
@@ -77,7 +80,7 @@ def run(start):
     except BaseException as error:
         _crash(error)
         why = "stopped from the keyboard after a crash"
-    # A host that wants the prompt may send Ctrl-C twice: ignore the second one.
+    # A host that wants the REPL may send Ctrl-C twice: ignore the second one.
     micropython.kbd_intr(-1)
     get_crashes().ended()
     _leave_watchdog(_DAY_MS)
@@ -85,15 +88,15 @@ def run(start):
     micropython.kbd_intr(3)
 
 
-def log_error(error, whose=""):
-    """Print and log an exception. `whose`: the app that raised it, if it was no crash."""
+def log_error(error, prefix=""):
+    """Print and log an exception. If an app raised it, `prefix` is a prefix that names the app."""
     sys.print_exception(error)
-    text = whose + repr(error)[:_REPR_MAX]
+    text = prefix + repr(error)[:_REPR_MAX]
     _log(text, lambda stream: sys.print_exception(error, stream))
 
 
 def restart(why, is_crash=False):
-    """Restart the board on purpose. That is logged, and counted only if `is_crash` is set."""
+    """Log the reason and restart the board. This counts as a crash only if `is_crash` is set."""
     _log("restarts: " + why)
     if is_crash:
         get_crashes().crashed()
@@ -103,7 +106,7 @@ def restart(why, is_crash=False):
 
 
 def start_watchdog(timeout_s):
-    """Start the hardware's watchdog. Returns a firmware.health.housekeeping.Watchdog to feed it."""
+    """Start the hardware watchdog, and return the housekeeping.Watchdog that feeds it."""
     global _is_armed
     _is_armed = True
     feed = machine.WDT(timeout=timeout_s * 1000).feed
@@ -111,19 +114,19 @@ def start_watchdog(timeout_s):
 
 
 def button():
-    """GPIO of the BOOT button, -1 if there is none: from the config, or the default of the chip."""
+    """Return the BOOT button's GPIO from the config or the chip's default; -1 means none."""
     try:
         with open(_CONFIG) as file:
             pin = json.load(file)[_BUTTON]
         if isinstance(pin, int):
             return pin
     except Exception:
-        pass  # there is no config, it is damaged, or it does not name a button
+        pass  # the config is missing or damaged, or has no button setting
     return default_button(os.uname().machine)
 
 
 def default_button(name):
-    """GPIO of the BOOT button on a board whose os.uname().machine is `name`."""
+    """Return the BOOT button's GPIO on a board whose os.uname().machine is `name`."""
     chip = name.upper().replace("-", "").split("ESP32")[-1]
     for part, pin in _BUTTONS:
         if chip.startswith(part):
@@ -142,7 +145,7 @@ def _is_held(pin):
 
 
 def get_crashes() -> crashes.Crashes:
-    """The crash counter of this board."""
+    """Return this board's crash counter."""
     global _crashes
     if _crashes is None:
         try:
@@ -162,7 +165,7 @@ def _crash(error):
         counted = get_crashes().crashed()
         log_error(error)
     except BaseException:
-        pass  # restart all the same
+        pass  # restart anyway
     pause_ms = _RESTART_AFTER_MS if counted else _UNCOUNTED_AFTER_MS
     _leave_watchdog(2 * pause_ms)
     try:
@@ -173,17 +176,17 @@ def _crash(error):
 
 
 def _leave_watchdog(timeout_ms):
-    """Give the watchdog a long timeout: nobody feeds it any more, and it cannot be switched off."""
+    """Give the watchdog a long timeout: it is no longer fed, and cannot be disabled."""
     if _is_armed:
         machine.WDT(timeout=timeout_ms)
 
 
-def _log(what, tell=None):
+def _log(text, write_details=None):
     cause = machine.reset_cause()
     cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
-    facts = (get_crashes().starts(), clock.now_ms(), cause, what)
+    facts = (get_crashes().starts(), clock.now_ms(), cause, text)
     try:
-        crashes.write("start %d, %d ms, after %s: %s" % facts, tell)
+        crashes.write("start %d, %d ms, after %s: %s" % facts, write_details)
     except OSError as error:
         print("raftnow: could not write %s: %s" % (crashes.LOG, error))
 

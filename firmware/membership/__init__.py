@@ -1,1 +1,1 @@
-"""Which nodes belong to the cluster, and how a node joins, proves its presence, or recovers."""
+"""Cluster membership: node identity, joining, peer verification, recovery, secret rotation."""

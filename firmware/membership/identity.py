@@ -1,8 +1,7 @@
-"""What a node knows of itself without its journal: its chip, whether it has ever joined, and the
-last channel of its cluster.
+"""Node state outside the journal: the chip id, whether it has ever joined, and the last channel.
 
-"Joined" is saved in NVS, apart from the journal. So a node notices if its journal was lost. Then
-it may have forgotten its votes, and must not act like a new node (node identity rule).
+The "joined" flag is stored in NVS, separately from the journal, so that a node can detect a lost
+journal. It may then have forgotten its votes, and must not act as a new node (node identity rule).
 """
 
 from binascii import crc32
@@ -16,7 +15,12 @@ _CHANNEL = "channel"
 
 
 class ChipIdentity:
-    """`chip`: 30 bits of the chip's id; `numbers`: a firmware.storage.nvs.NvsIntegers."""
+    """The identity of this board.
+
+    Attributes:
+        chip: A 30-bit chip id, derived from the MAC address.
+        numbers: A firmware.storage.nvs.NvsIntegers.
+    """
 
     def __init__(self):
         # Not machine.unique_id(): a batch of ESP32-C6 or C5 shares one (esp-idf #18062).
@@ -25,19 +29,21 @@ class ChipIdentity:
         self.numbers = NvsIntegers()
 
     def has_joined(self):
-        """True if a journal was begun on this chip."""
+        """Return True if a journal was ever created on this chip."""
         return self.numbers.get(_JOINED) == 1
 
     def mark_joined(self):
-        """Save that a journal was begun. A board does this at each start: flashing MicroPython
-        erases NVS, but not the journal. Raises OSError if there is no space."""
+        """Record that a journal was created. Raises OSError if NVS is full.
+
+        This is repeated at each boot, because flashing MicroPython erases NVS but not the journal.
+        """
         if not self.numbers.set(_JOINED, 1):
             raise OSError("NVS is full: erase what an app has saved there")
 
     def channel(self):
-        """The saved channel, 0 if there is none."""
+        """Return the saved channel, or 0 if there is none."""
         return self.numbers.get(_CHANNEL) if self.has_joined() else 0
 
     def keep_channel(self, channel):
-        """Save `channel` for the next start."""
+        """Save `channel` for the next boot."""
         self.numbers.set(_CHANNEL, channel)

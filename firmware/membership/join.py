@@ -1,18 +1,18 @@
-"""How new nodes begin a cluster, and how a node without an identity joins it.
+"""Bootstrapping a new cluster, and joining an existing one as a node without an identity.
 
-    NEW --a majority of the first nodes is new, too--> READY
-      |                                                         |
-      one has joined                     all are ready, or time is up
-      v                                                         v
-    LOST --the leader's WELCOME, with the next incarnation--> JOINED
+    NEW --a majority of the initial voters is new, too--> READY
+     |                                                      |
+     a peer has already joined         all are ready, or timeout
+     v                                                      v
+    LOST --the leader's WELCOME, with a new incarnation--> JOINED
 
-An identity is (id, incarnation), and belongs to one journal. If a node has no journal, a damaged
-one, or that of another chip (a copied image), it may have forgotten votes and acks that the others
-count on. So it must not vote with that identity again (node identity rule). Each node tells its
-state in HELLO.
+An identity is (id, incarnation), and belongs to one journal. If a node's journal is missing,
+damaged, or from another chip (a copied image), the node may have forgotten votes and acks that
+others rely on. So it must never vote with that identity again (node identity rule). Each node
+announces its state in HELLO frames.
 
-Recorded frames do not get here (firmware.membership.peers). So a recorded HELLO neither counts as a
-new node nor makes the leader admit a node.
+Replayed frames are dropped before they get here (firmware.membership.peers), so a replayed HELLO
+can neither count as a new node nor make the leader admit one.
 """
 
 from raftnow.raft import message as codes
@@ -23,15 +23,21 @@ from raftnow.raft.message import const
 _FIRST_MS = const(100)
 _LAST_MS = const(1600)
 _TRIES_MAX = const(64)
-_JITTER_MS = const(30)  # so that nodes that are switched on together do not send together
+_JITTER_MS = const(30)  # so that nodes that are powered on together do not send at the same time
 _ASK_MS = const(1000)
-_ABSENT = const(4)  # longest election timeouts: a node that is silent for this time is gone
+_ABSENT = const(4)  # a node that is silent for this many maximum election timeouts is gone
 
 
 class Joining:
-    """`peers`: a firmware.membership.peers.Peers; `state`: NEW, LOST or JOINED, as the journal
-    says; `chip`: 30 bits of the chip's id; `adopt(incarnation)`: saves that identity, and starts
-    `raft` with it."""
+    """One node's join state machine, and the leader's side of admitting other nodes.
+
+    Args:
+        raft: The core.
+        peers: A firmware.membership.peers.Peers.
+        state: The initial state according to the journal: NEW, LOST or JOINED.
+        chip: The 30-bit chip id.
+        adopt: `adopt(incarnation)` persists that identity, and starts `raft` with it.
+    """
 
     def __init__(self, raft, peers, state, chip, adopt):
         self.raft = raft
@@ -39,23 +45,23 @@ class Joining:
         self.state = state
         self.chip = chip
         self._adopt = adopt
-        self._initial_states = {}  # {id: NEW or READY} of the other first nodes
+        self._initial_states = {}  # {id: NEW or READY} of the other initial voters
         self._bootstrap_until_ms = 0
         self._tries = 0
         self._hello_at_ms = self._hello_sent_ms = 0
         self._ask_at_ms = 0
-        self._admitted = {}  # leader: {id: (incarnation given, epoch of that node, our term)}
+        self._admitted = {}  # leader only: {id: (assigned incarnation, node's epoch, our term)}
 
     def is_participating(self):
-        """True if the core may vote, ack and follow."""
+        """Return True if the core may vote, ack and follow a leader."""
         state = self.state
-        return state == codes.JOINED or state == codes.READY  # `in` would make a tuple each time
+        return state == codes.JOINED or state == codes.READY  # `in` would allocate a tuple
 
     def start(self, now_ms):
-        """Begin, at `now_ms`."""
+        """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""
         self._hello_at_ms = now_ms
         if self.state == codes.LOST:
-            self._hello_at_ms += _LAST_MS  # only a leader can let it in
+            self._hello_at_ms += _LAST_MS  # only a leader can admit it
         elif self.state == codes.JOINED:
             self._peers.schedule_hello(now_ms)
             # Ask all voters, so that they are verified before an election.
@@ -65,21 +71,21 @@ class Joining:
         self.raft.chips[self.raft.id] = self.chip
         self._check_bootstrap(now_ms)
 
-    # What is heard.
+    # Incoming frames.
 
     def must_verify(self, message):
-        """True if this node has to verify the sender of `message`."""
+        """Return True if this node needs to verify the sender of `message`."""
         if self.state == codes.LOST:
             return message.type == codes.APPEND
         is_lost = message.type == codes.HELLO and message.state == codes.LOST
         return not is_lost or self.raft.role == codes.LEADER
 
     def on_leader(self):
-        """A leader was heard, which can let us in: say HELLO soon."""
+        """Send a HELLO soon, because a leader that can admit this node is in range."""
         self._hello_at_ms = min(self._hello_at_ms, self._hello_sent_ms + _FIRST_MS)
 
     def on_hello(self, message, now_ms):
-        """Another node tells its state."""
+        """Handle a HELLO, in which another node announces its state."""
         if self.state == codes.JOINED:
             if message.state == codes.NEW or message.state == codes.READY:
                 self._peers.answer(message, now_ms)
@@ -89,7 +95,7 @@ class Joining:
             self._on_bootstrap_hello(message, now_ms)
 
     def on_welcome(self, message):
-        """The leader gives us a new identity."""
+        """Handle a WELCOME, in which the leader assigns this node a new identity."""
         if message.chip != self.chip:
             return
         if self.state == codes.LOST or message.dst_incarnation > self.raft.identity >> 8:
@@ -97,16 +103,18 @@ class Joining:
             self._adopt(message.dst_incarnation)
 
     def on_duplicate_id(self, message):
-        """A HELLO with our own id: a recording, or a second node with this id. Only a leader can
-        decide which node keeps the id. Before there is one, neither may vote."""
+        """Handle a HELLO with our own id, which is a replay or comes from a duplicate id.
+
+        Only a leader can decide which node keeps the id. Until there is one, neither may vote.
+        """
         if message.chip != self.chip and self.state == codes.NEW:
             self.state = codes.LOST
 
     def tick(self, now_ms):
-        """Do what is due."""
+        """Run the timers, and send a HELLO if one is due."""
         raft = self.raft
         if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # A node that is not a member has answered us: ask for its state.
+            # A non-member has responded to us: ask for its state.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
@@ -124,18 +132,18 @@ class Joining:
             self._send_hello(now_ms)
 
     def deadline_ms(self):
-        """When `tick` has something to do again, None if it has nothing."""
+        """Return the next deadline for `tick`, or None if there is none."""
         due_ms = self._peers.due_ms
         if self.state == codes.JOINED:
             return due_ms
         return self._hello_at_ms if due_ms is None else min(due_ms, self._hello_at_ms)
 
-    # Joining.
+    # Bootstrapping.
 
     def _on_bootstrap_hello(self, message, now_ms):
-        """This node is new: count the other new nodes."""
+        """Count the other new nodes while this node is bootstrapping."""
         if message.state == codes.JOINED:
-            # The cluster exists already, perhaps with votes of ours that we have forgotten.
+            # The cluster already exists, and may rely on votes that we have forgotten.
             if self.state == codes.NEW:
                 self.state = codes.LOST
             return
@@ -154,8 +162,8 @@ class Joining:
             self._peers.schedule_hello(now_ms)
             self._bootstrap_until_ms = now_ms + raft.settings.bootstrap_ms
             self._adopt(raft.identity >> 8)
-            # It votes, but waits for the other nodes before it campaigns: a node that
-            # comes after the first election counts as LOST.
+            # Vote, but wait for the other nodes before campaigning: a node that starts after the
+            # first election becomes LOST.
             raft.postpone_election(self._bootstrap_until_ms)
         if self.state != codes.READY:
             return
@@ -169,7 +177,7 @@ class Joining:
     # The leader's side.
 
     def _admit(self, message):
-        """Leader: give a node a new identity, or make it a member again, if it needs that."""
+        """As leader, assign the sender a new identity or re-add it as a member, if necessary."""
         raft = self.raft
         member = message.src
         incarnation, role, chip = raft.configuration.find(member)
@@ -191,18 +199,17 @@ class Joining:
             pass  # it will repeat its HELLO
 
     def _give_identity(self, message, incarnation, chip):
-        """Admit a node under the next incarnation. That is only for the present boot of this
-        node."""
+        """Admit a node under the next incarnation, valid only for that node's current boot."""
         raft = self.raft
         member = message.src
-        # An identity that we gave in an older term may belong to another node now.
+        # An identity that we assigned in an earlier term may now belong to another node.
         if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
             self._welcome(message, incarnation)
             return
         present = codes.identity(member, incarnation)
         if present in raft.followers and message.chip != chip:
-            # Another chip has this id, and keeps it while it is heard. A chip 0 is unknown: that
-            # node was not there when the cluster began, so it gets less time.
+            # Another chip has this id, and keeps it while it is reachable. Chip 0 means unknown:
+            # that node was absent at bootstrap, so its timeout is shorter.
             timeout_ms = (
                 raft.settings.remove_ms if chip else _ABSENT * raft.settings.election_max_ms
             )

@@ -1,12 +1,12 @@
-"""`raftnow cluster recover`: one node continues a cluster whose majority is gone for good.
+"""Disaster recovery: one node continues a cluster that has permanently lost its majority.
 
-The recovered cluster is a new generation, and on the air it is another cluster
-(raft.auth.network_name). The node that continues keeps its log and is the only member at first. All
-others are let in as learners, with identities that nobody has had.
+`raftnow cluster recover` starts a new generation of the cluster, with a new network name
+(raft.auth.network_name). The surviving node keeps its log and is initially the only member. All
+other nodes are admitted as learners, with identities that have never been used.
 
-The lost nodes may come back after all, and would continue the old generation. So every node
-listens for later generations of its cluster. It gives up its own data and joins a later one as soon
-as it has proof that this one has a leader (docs/decisions/cluster-generations.md).
+The lost nodes may come back after all, and would continue the old generation. So every node listens
+for later generations of its cluster. As soon as it has proof that one has a leader, it discards its
+own data and joins that generation (docs/decisions/cluster-generations.md).
 """
 
 from raftnow.firmware.membership.peers import Peers
@@ -17,22 +17,21 @@ from raftnow.raft.message import const
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 
 _LATE_MS = const(300)
-_HOLD_MS = const(1000)  # time for ten questions and answers
-_KNOWN = const(9)  # generations that a node recognises, its own included
+_HOLD_MS = const(1000)  # time for ten challenges and responses
+_KNOWN = const(9)  # generations that a node recognises, including its own
 
-# What a frame says about a later generation:
+# What a frame reveals about a later generation.
 _NOTHING = const(0)
-_ASKED = const(1)  # it may be a recording, so we have asked for a new one
+_ASKED = const(1)  # it may be a replay, so we have sent a challenge
 _HAS_LEADER = const(2)
 
 
 def become_only_member(raft, journal, chip):
-    """Make `raft`, as restored from `journal`, the only member of a new generation; returns when
-    that is durable.
+    """Make `raft`, restored from `journal`, the only member of a new generation, durably.
 
-    It keeps its whole log, committed or not: the lost majority may have acknowledged any of it. One
-    entry is added, the new configuration. This still lists the old members as removed, so that no
-    identity is used again.
+    The entire log is kept, committed or not, because the lost majority may have acknowledged any of
+    it. One entry is appended: the new configuration. It lists the old members as removed, so that
+    no identity is reused.
     """
     old = raft.configuration
     members = [(m[0], m[1], codes.REMOVED, m[3]) for m in old.members if m[0] != raft.id]
@@ -45,12 +44,14 @@ def become_only_member(raft, journal, chip):
 
 
 class MustRejoin(Exception):
-    """The cluster was recovered without this node: restart, and ask to be let in."""
+    """The cluster was recovered without this node, which must restart and join again."""
 
 
 class LaterGenerations:
-    """Notices if cluster `name` was recovered without this node. The other arguments are as the
-    driver has them; `channels` may be None."""
+    """A detector for a recovery of cluster `name` that happened without this node.
+
+    The other arguments are the driver's objects of the same names. `channels` may be None.
+    """
 
     def __init__(self, name, chip, raft, codec, radio, journal, channels):
         self._raft = raft
@@ -61,11 +62,15 @@ class LaterGenerations:
         self._chip = chip
         first = journal.generation
         self._hashes = [cluster_hash(network_name(name, first + i)) for i in range(1, _KNOWN)]
-        self._probe = None  # made when a later generation is first heard: it takes memory
+        self._probe = None  # created on first contact with a later generation, to save memory
 
     def on_frame(self, length, now_ms):
-        """A frame of another cluster has arrived. Raises MustRejoin, with an empty journal, if it
-        proves that a later generation of ours has a leader."""
+        """Examine a frame that carries another cluster's hash.
+
+        Raises:
+            MustRejoin: The frame proves that a later generation of our cluster has a leader. The
+                journal has been reset.
+        """
         cluster = self._radio.frame[2] | self._radio.frame[3] << 8
         if cluster not in self._hashes:
             return
@@ -81,10 +86,10 @@ class LaterGenerations:
 
 
 class Probe:
-    """Finds out whether a later generation has a leader now. Its frames may be recordings: what
-    counts is an answer to a question of ours.
+    """A challenge-response check of whether a later generation has a leader now.
 
-    `codec`, `radio`, `chip`: as the driver has them.
+    Its frames may be replays, so they count only after their sender has answered our challenge. The
+    arguments are the driver's objects of the same names.
     """
 
     def __init__(self, codec, radio, chip):
@@ -97,22 +102,25 @@ class Probe:
         self._message = codes.Message()
 
     def on_frame(self, cluster, length, raft, now_ms):
-        """What the radio's frame, whose header names the later generation `cluster`, says about it:
-        _NOTHING, _ASKED or _HAS_LEADER."""
+        """Examine the radio's frame, whose header carries the later generation's hash `cluster`.
+
+        Returns:
+            _NOTHING, _ASKED or _HAS_LEADER.
+        """
         self._codec.cluster = cluster
         message = self._message
         reason = self._codec.decode(self._radio.frame, length, message)
         if reason is not None or message.src >= codes.FIRST_CLIENT_ID:
             return _NOTHING
         if message.type == codes.HELLO and message.state != codes.JOINED:
-            return _NOTHING  # it asks, as we do
+            return _NOTHING  # it may be probing, just as we are
         if self._peers.drop_reason(message, now_ms) is None and message.type == codes.APPEND:
             return _HAS_LEADER
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._ask(now_ms)
         if not self._has_held_back:
-            # Neither vote nor campaign until the answer must have arrived: the members of
-            # the old generation could elect a leader. Only once: the frame may be a recording.
+            # Neither vote nor campaign until the response is due, or the old generation could elect
+            # a leader. Do this only once, because the frame may be a replay.
             self._has_held_back = True
             if raft.role != codes.LEADER:
                 raft.set_time(now_ms)
@@ -120,7 +128,7 @@ class Probe:
         return _ASKED
 
     def _ask(self, now_ms):
-        """Say HELLO to that generation, as a node that has no identity."""
+        """Send a HELLO to that generation, as a node without an identity."""
         codec, hello = self._codec, self._message
         if codec.clock(now_ms) >= EPOCH_MS:
             codec.begin_epoch(now_ms)

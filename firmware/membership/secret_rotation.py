@@ -1,9 +1,8 @@
-"""Changes the cluster secret: `raftnow cluster rotate-secret` brings the next secret to each board
-by cable.
+"""Secret rotation. `raftnow cluster rotate-secret` installs the next secret on each board by USB.
 
-A node that has both secrets sends with the old one, until it hears an authentic frame with the next
-one: then all nodes have that. It deletes the old secret, and its own frames tell the others to do
-the same. The secret itself is never sent by radio.
+A node that has both secrets sends with the old one until it receives an authentic frame under the
+next one, which shows that all nodes have it. The node then deletes the old secret, and its own
+frames make the others do the same. The secret itself is never sent by radio.
 """
 
 from binascii import crc32
@@ -15,8 +14,12 @@ _MARK = "key"
 
 
 class RotatingSecretRing(SecretRing):
-    """The secrets of `config`, a firmware.config.Config with a `next_secret`. `numbers`: a
-    firmware.storage.nvs.NvsIntegers, where this node saves that it has changed its secret."""
+    """A SecretRing that switches to the next secret when a peer first uses it.
+
+    Args:
+        config: A firmware.config.Config with a `next_secret`.
+        numbers: The firmware.storage.nvs.NvsIntegers in which the switch is persisted.
+    """
 
     def __init__(self, config, numbers):
         super().__init__(config.secret, config.secret_number)

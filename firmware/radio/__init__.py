@@ -1,1 +1,1 @@
-"""The radio: ESP-NOW, the Wi-Fi channel of the cluster, and how much airtime is used."""
+"""The radio: ESP-NOW, channel selection, the airtime limit, and link statistics."""

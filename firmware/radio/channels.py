@@ -1,23 +1,23 @@
-"""Which Wi-Fi channel this node uses, and how nodes and collectors find each other again.
+"""Wi-Fi channel selection, and how nodes and collectors find each other after a channel change.
 
-All nodes share the number of the channel (raft.sessions). The leader changes it, and each node
-goes there a moment after it knows that the change is committed. A node that was off meanwhile
-hears nobody, and looks for the others:
+The cluster's channel, or home channel, is in the cluster metadata (raft.sessions). The leader
+proposes a change, and each node switches shortly after it learns that the change is committed. A
+node that was offline in the meantime finds no leader, and scans for the others:
 
-    home channel --no leader for _LOST_MS--> visits a few others, then waits at home for an election
-    each visit: DISCOVER; a node that hears it answers ANNOUNCE: the cluster is on that channel
+    no leader for _LOST_MS --> visit a few other channels, then wait at home for an election
+    on each visit: send DISCOVER; a node that receives it replies ANNOUNCE with its home channel
 
-If answers differ, the one with the later commit index is right. So nodes that are scattered meet.
+If replies disagree, the one with the higher commit index wins, so scattered nodes converge.
 
-A collector whose router has changed its channel cannot follow the cluster. It sends ANNOUNCE there.
-Nodes that follow a leader visit other channels now and then, more often if a collector is missing,
-and tell the leader where it is.
+A collector whose router has changed channel cannot follow the cluster, so it sends ANNOUNCE on the
+router's channel. Followers visit other channels periodically, more often if a collector is missing,
+and report the collector's channel to the leader.
 
-An app may join a router's network. Then the router decides the channel: this node visits no
-others, and returns to the cluster's channel when the app has left the network.
+If an app joins a router's network, the router determines the channel. The node then does not scan,
+and returns to the cluster's channel when the app has left the network.
 
-DISCOVER and ANNOUNCE have a key of their own, which collectors have too (raft.auth). So they verify
-nobody for other frames, and there is a separate `Peers` for them.
+DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (raft.auth). So they must
+not verify a peer for other frames, and have a separate `Peers`.
 """
 
 from raftnow.firmware import admin, metadata
@@ -27,32 +27,35 @@ from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
 
-_MOVE_MS = const(500)  # from knowing the new channel to going there: by then, all nodes know it
-_LOST_MS = const(2000)  # without a leader
-_VISIT_MS = const(40)  # enough for an answer of a busy node
-_VISIT_LONG_MS = const(100)  # enough for a node that lets others answer first
-_VISITS = const(3)  # in a row
-_SCAN_MS = const(10_000)  # between two visits of a node that follows a leader
+_MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new channel first
+_LOST_MS = const(2000)  # start scanning after this long without a leader
+_VISIT_MS = const(40)  # long enough for a busy node to reply
+_VISIT_LONG_MS = const(100)  # long enough for a node that lets others reply first
+_VISITS = const(3)  # consecutive visits in one scan
+_SCAN_MS = const(10_000)  # interval between a follower's visits
 _SCAN_OFTEN_MS = const(500)  # the same while a collector is missing
 _MISSED_MS = const(3000)  # a collector announces itself every second
-_FORGOTTEN_MS = const(600_000)  # then stop looking for a missing collector
+_FORGOTTEN_MS = const(600_000)  # stop looking for a missing collector after this long
 _REPORT_EVERY_MS = const(200)
-_REPORT_MS = const(5000)  # the leader that could not be told by then may have changed
-_PAUSE_MS = const(10_000)  # between two moves: two collectors could call the cluster back and forth
-_ANSWER_MS = const(20)  # other nodes than the leader answer within this time, if nobody else did
-_ANSWER_GAP_MS = const(40)  # between two answers: limits what a recorded DISCOVER costs in airtime
+_REPORT_MS = const(5000)  # stop repeating a move request: the leader may have changed by then
+# Between two moves, as two collectors could pull the cluster back and forth.
+_PAUSE_MS = const(10_000)
+_ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
+_ANSWER_GAP_MS = const(40)  # between two replies, to limit the airtime cost of a replayed DISCOVER
 _LATE_MS = const(300)
 
 
 class Channels:
-    """The driver calls `tick`, and `on_frame` for DISCOVER and ANNOUNCE. Times are the driver's.
+    """One node's channel selection and scanning. All times are on the driver's clock.
+
+    The driver calls `tick`, and `on_frame` for DISCOVER and ANNOUNCE.
 
     Args:
         raft: The core.
         proposals: Its raft.proposals.Proposals.
         codec: The node's raft.wire.Codec.
-        radio: Has `channel` and `tune(channel)`, as firmware.radio.espnow.EspNowRadio.
-        keep: `keep(channel)` saves where this node starts next time.
+        radio: An object with `channel` and `tune(channel)`, like firmware.radio.espnow.EspNowRadio.
+        keep: `keep(channel)` saves the channel for the next boot.
     """
 
     def __init__(self, raft, proposals, codec, radio, keep, now_ms):
@@ -61,26 +64,26 @@ class Channels:
         self._radio = radio
         self._keep = keep
         self._peers = Peers(codec, _LATE_MS, raft.random_below)
-        self.is_held = False  # a router keeps this node away from the cluster's channel
+        self.is_held = False  # a router holds this node off the cluster's channel
         self.home = radio.channel  # the cluster's channel, as far as this node knows
-        self._index = 0  # commit index at which `home` was right
-        self._next = 0  # the channel to go to at `_move_ms`, 0: none
+        self._index = 0  # commit index at which `home` was current
+        self._next = 0  # the channel to switch to at `_move_ms`, or 0
         self._move_ms = 0
         self._moved_ms = now_ms - _PAUSE_MS
-        self._leader_seen_ms = now_ms  # when there was last a leader
-        self._visits = 0  # visits left, this one included; 0: we are at home
-        self._scan_position = 3 * raft.id  # each node begins with another channel
+        self._leader_seen_ms = now_ms  # when a leader was last known
+        self._visits = 0  # remaining visits, including this one; 0 on the home channel
+        self._scan_position = 3 * raft.id  # each node starts its scan at a different channel
         self._extended = 0  # `_scan_position` of the last visit that was extended
         self._due_ms = now_ms + _LOST_MS  # when the next visit begins, or this one ends
-        self._collector_ms = None  # when a collector was last heard on our channel
-        self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, None: none
+        self._collector_ms = None  # when a collector was last seen on our channel
+        self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, or None
         self._answer_ms = 0
-        self._requested_channel = 0  # the channel that the leader is to hear of, 0: none
+        self._requested_channel = 0  # the channel to request from the leader, or 0
         self._report_until_ms = 0
         self._report_ms = 0
 
     def tick(self, now_ms):
-        """Do what is due; return when there is more to do."""
+        """Run the timers and return the next deadline (ms)."""
         raft = self._raft
         if raft.leader != codes.NOBODY:
             self._leader_seen_ms = now_ms
@@ -104,8 +107,7 @@ class Channels:
         return min(due_ms, self._report_ms) if self._requested_channel else due_ms
 
     def _learn(self, raft, now_ms):
-        """Read the shared channel. A node that still catches up must not: it would learn where the
-        cluster once was."""
+        """Read the channel from the metadata, unless this node's copy may still be outdated."""
         if not raft.is_current():
             return
         self._index = raft.applied_index
@@ -124,10 +126,10 @@ class Channels:
         self._radio.tune(channel)
         self._keep(channel)
 
-    # Visits.
+    # Scanning.
 
     def _next_visit(self, raft, now_ms):
-        """Go to the next channel, or home, or decide when to look again."""
+        """Visit the next channel, return to the home channel, or schedule the next scan."""
         settings = raft.settings
         if self._visits:
             self._visits -= 1
@@ -165,14 +167,16 @@ class Channels:
         is_held = not self._radio.tune(self.home) and leader == codes.NOBODY
         if is_held and not self.is_held:
             channel = self._radio.channel
-            why = "looks for a router" if channel == self.home else "is on channel %d" % channel
-            text = "raftnow: this node's Wi-Fi %s: it misses the cluster on channel %d"
+            why = "is scanning" if channel == self.home else "is on channel %d" % channel
+            text = "raftnow: this node's Wi-Fi %s: it cannot reach the cluster on channel %d"
             print(text % (why, self.home))
         self.is_held = is_held
 
     def _can_leave(self, raft, now_ms):
-        """True if this node may miss one heartbeat, and nobody waits for an ack or an answer.
-        Under load, all that it misses would have to be sent again."""
+        """Return True if this node can miss one heartbeat, and no ack or result is pending.
+
+        Under load, everything that it missed would have to be retransmitted.
+        """
         if (
             self._next
             or raft.ack_state.due_ms is not None
@@ -184,7 +188,7 @@ class Channels:
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 
     def _pause(self, now_ms):
-        """Milliseconds until a node that follows a leader looks again."""
+        """Return the delay in ms until a follower's next visit."""
         since_ms = _FORGOTTEN_MS if self._collector_ms is None else now_ms - self._collector_ms
         often = _MISSED_MS <= since_ms < _FORGOTTEN_MS
         pause_ms = _SCAN_OFTEN_MS if often else _SCAN_MS
@@ -201,7 +205,7 @@ class Channels:
         message.data = data
         return message
 
-    # What is heard.
+    # Incoming frames.
 
     def on_frame(self, message, now_ms):
         """Handle a DISCOVER or an ANNOUNCE."""
@@ -210,9 +214,9 @@ class Channels:
         elif 1 <= message.channel <= CHANNELS:
             is_of_node = message.src != codes.NOBODY
             if is_of_node and message.data == self._asked and message.index >= self._index:
-                # This answer is enough. It is a recording only if the question is one, too.
+                # This reply makes ours redundant. It can be a replay only if the DISCOVER is one.
                 self._asked = None
-            # A question makes other nodes answer: ask only about what would change something.
+            # A challenge makes other nodes respond, so send one only if the outcome matters.
             matters = not is_of_node or message.channel != self.home
             peers = self._peers
             if peers.drop_reason(message, now_ms, matters) is None:
@@ -221,14 +225,15 @@ class Channels:
                 self._discover(now_ms)  # verifies the sender
 
     def answered(self, now_ms):
-        """Other nodes of the cluster answer us on this channel. A node without an identity has no
-        leader, but need not look elsewhere, where it would miss their answers."""
+        """Postpone scanning, because other nodes of the cluster respond on this channel.
+
+        A node without an identity has no leader, but would miss those responses if it scanned.
+        """
         if not self._visits:
             self._leader_seen_ms = now_ms
 
     def stay(self, now_ms):
-        """Extend this visit, once: a later generation of the cluster may be here, and was asked
-        (firmware.membership.recovery)."""
+        """Extend this visit once, to await a later generation (firmware.membership.recovery)."""
         if self._visits and self._extended != self._scan_position:
             self._extended = self._scan_position
             self._due_ms = now_ms + _VISIT_LONG_MS
@@ -262,14 +267,13 @@ class Channels:
                 self._change_home(channel, now_ms)
 
     def call(self, channel, now_ms):
-        """Have the leader move the cluster to `channel`, where a collector or the home's router
-        is."""
+        """Ask the leader to move the cluster to `channel`, that of a collector or a router."""
         self._requested_channel = channel
         self._report_until_ms = now_ms + _REPORT_MS
         self._report_ms = now_ms
 
     def _report(self, raft, now_ms):
-        """Tell the leader, again and again until the cluster moves or time is up."""
+        """Repeat the request to the leader until the cluster moves or the request expires."""
         self._report_ms = now_ms + _REPORT_EVERY_MS
         if now_ms >= self._report_until_ms or self._requested_channel in (self.home, self._next):
             self._requested_channel = 0
@@ -286,15 +290,24 @@ class Channels:
             message.argument = self._requested_channel
 
     def move(self, channel):
-        """Leader: move the cluster to `channel`, as a node asks for it. Raises as `propose_move`,
-        and Busy if the cluster has moved less than _PAUSE_MS ago."""
+        """As leader, move the cluster to `channel` at a node's request, with a rate limit.
+
+        Raises:
+            raft.core.Busy: A move is pending, the last one was less than _PAUSE_MS ago, or the
+            change cannot be proposed now.
+            ValueError: There is no such channel.
+        """
         if self._next or self._raft.now_ms - self._moved_ms < _PAUSE_MS:
             raise Busy()
         self.propose_move(channel)
 
     def propose_move(self, channel):
-        """Leader: move the cluster to `channel`. Raises raft.core.Busy; ValueError if there is no
-        such channel."""
+        """As leader, propose to move the cluster to `channel`.
+
+        Raises:
+            raft.core.Busy: The change cannot be proposed now.
+            ValueError: There is no such channel.
+        """
         if not 1 <= channel <= CHANNELS:
             raise ValueError("there is no channel %d" % channel)
         fields = self._raft.sessions.metadata

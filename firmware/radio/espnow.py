@@ -1,22 +1,23 @@
-"""Sends and receives frames with MicroPython's `espnow`. All frames are broadcast, so that all
-nodes and the collector hear everything.
+"""The radio driver, built on MicroPython's `espnow`.
 
-`espnow` has many traps (measured on v1.27.0):
+All frames are broadcast, so that every node and the collector overhear all traffic.
 
-- Any call before a WLAN object exists crashes the chip. So the WLAN comes first.
+This module works around the following pitfalls of `espnow` (measured on v1.27.0):
+
+- Any call before a WLAN object exists crashes the chip, so the WLAN is created first.
 - The default receive buffer holds one frame. A larger one must be set before `active(True)`.
-- On chips with two cores, a frame can be read before it is complete. After that, each read raises
-  ValueError. So only frames that are already counted are read.
-- A foreign frame over 250 bytes has the same effect. Then ESP-NOW is switched off and on. Firmware
-  with ESP-NOW v2 takes such a frame if the buffer has space for it.
-- `active(False)` forgets all peers. The broadcast peer must be added again.
-- A soft reset leaves Wi-Fi as it was, and power save loses frames. So both are always set.
-- If the transmit queue is full, `send` waits for 2 seconds. So there is a check before.
-- MicroPython notes every sender that it hears in a locked table. Anybody could fill the board's
-  memory with that, so the table is unlocked and emptied.
-- The transmit queue may stay full for ever (reported once, esp-idf #18682). Only a reset of the
-chip
-  helps: `is_silent` is True then.
+- On dual-core chips, a frame can be read before it is complete, after which every read raises
+  ValueError. So only frames that the statistics have already counted are read.
+- A foreign frame of over 250 bytes has the same effect, and ESP-NOW is then restarted. Firmware
+  with ESP-NOW v2 accepts such a frame if the buffer has space for it.
+- `active(False)` forgets all peers, so the broadcast peer must be added again.
+- A soft reset leaves Wi-Fi as it was, and power saving loses frames. So the Wi-Fi state and the
+  power mode are always set explicitly.
+- If the transmit queue is full, `send` blocks for 2 seconds, so the queue is checked first.
+- MicroPython records every sender in a locked table, with which anyone could exhaust the board's
+  memory. So the table is unlocked and cleared.
+- The transmit queue may stay full forever (reported once, esp-idf #18682). Only a chip reset helps,
+  which `is_silent` signals.
 """
 
 import random
@@ -31,22 +32,31 @@ from raftnow.raft.message import const
 
 BROADCAST = b"\xff\xff\xff\xff\xff\xff"
 RXBUF_BYTES = const(4096)  # 15 full frames or 50 acks: enough while a sector is erased
-_QUEUE_MAX = const(24)  # frames that wait to be sent; the Wi-Fi driver has space for about 32
-_SENDERS_MAX = const(64)  # noted by MicroPython, 74 bytes each
-_FAILURES_MAX = const(20)  # after this many failures in a row, restart ESP-NOW
-_RECOVERIES_MAX = const(3)  # after this many restarts of ESP-NOW, only a reset of the chip helps
-_STUCK_MS = const(1000)  # a frame is sent or given up long before
+_QUEUE_MAX = const(24)  # frames in the transmit queue; the Wi-Fi driver has space for about 32
+_SENDERS_MAX = const(64)  # limit for MicroPython's sender table, at 74 bytes per entry
+_FAILURES_MAX = const(20)  # restart ESP-NOW after this many consecutive failures
+_RECOVERIES_MAX = const(3)  # after this many restarts of ESP-NOW, only a chip reset helps
+_STUCK_MS = const(1000)  # far longer than it takes to send or discard a frame
 _NO_MEM = const(-12391)
-_COUNT = const(0x3FFFFFFF)  # the bits of a count that a small integer holds
+_COUNT = const(0x3FFFFFFF)  # mask that keeps a counter within a small integer
 _LOCKED = const(2)
 
 
 class EspNowRadio:
-    """ESP-NOW on `channel` (1..13). `rxbuf_bytes`: size of the receive buffer; `txpower`: the most,
-    in dBm; `rate`: of firmware.radio.airtime.RATES. The ESP32-C5 and C6 always send at FAR.
+    """An ESP-NOW broadcast radio.
 
-    `receive` leaves the frame in `frame`. `mac` (6 bytes), `rssi` (dBm) and `ticks_ms` belong to
-    it. All four are valid until the next call.
+    Args:
+        channel: The Wi-Fi channel (1..13).
+        rxbuf_bytes: The size of the receive buffer.
+        txpower: The maximum transmit power in dBm.
+        rate: One of firmware.radio.airtime.RATES. The ESP32-C5 and C6 always send at FAR.
+
+    Attributes:
+        frame: The buffer that `receive` fills. It and the next three attributes are valid until the
+            next call of `receive`.
+        mac: The sender's MAC address (6 bytes).
+        rssi: The frame's signal strength in dBm.
+        ticks_ms: The frame's arrival time.
     """
 
     def __init__(self, channel, rxbuf_bytes=RXBUF_BYTES, txpower=20, rate=FAST):
@@ -56,14 +66,14 @@ class EspNowRadio:
         self.sent = 0
         self.busy = 0
         self.failed = 0
-        self.is_silent = False  # nothing is sent any more: only a reset of the chip helps
+        self.is_silent = False  # transmission has failed, and only a chip reset helps
         self._rxbuf_bytes = rxbuf_bytes
-        self._ahead = 0  # frames that wait to be sent, at most
-        self._answered = 0  # frames that the Wi-Fi driver has sent or given up
+        self._ahead = 0  # upper bound on the frames in the transmit queue
+        self._answered = 0  # frames that the Wi-Fi driver has sent or discarded
         self._answered_ms = 0  # when `_answered` last changed
-        self._failures = 0  # of `send`, in a row
+        self._failures = 0  # consecutive failures of `send`
         self._recoveries = 0  # restarts of ESP-NOW since a frame was last sent
-        # recvinto fills in mac, message, RSSI and ticks, and keeps using the same bytearray.
+        # recvinto fills in MAC, message, RSSI and ticks, and reuses the bytearray.
         self._slot = [None, self.frame, 0, 0]
         self._wlan = network.WLAN(network.STA_IF)
         self._wlan.active(False)
@@ -74,7 +84,8 @@ class EspNowRadio:
         self._wlan.config(txpower=txpower)
         self.rate = rate
         if rate == FARTHEST:
-            # This node still hears the other rates. Nodes with other rates do not hear it.
+            # This node still receives the other rates, but nodes with those rates cannot receive
+            # its frames.
             both = network.WLAN.PROTOCOL_DEFAULT | network.WLAN.PROTOCOL_LR
             self._wlan.config(protocol=both)
         self.espnow = espnow.ESPNow()
@@ -84,22 +95,27 @@ class EspNowRadio:
         self._start()
 
     def tune(self, channel):
-        """Change to `channel`, also for frames that wait to be sent. Returns False if that is
-        impossible: the node's app is in a router's network on another channel, or looks for a
-        router."""
+        """Switch to `channel`, which also affects frames that are queued for sending.
+
+        Returns:
+            False if that is impossible, because the app is connected to a router on another
+            channel, or is scanning for one.
+        """
         try:
             if self._wlan.isconnected():
                 self.follow()
             else:
                 self._wlan.config(channel=channel)
                 self.channel = channel
-        except RuntimeError:  # Wi-Fi looks for a router
+        except RuntimeError:  # Wi-Fi is scanning for a router
             return False
         return self.channel == channel
 
     def follow(self):
-        """Return True if a router has moved Wi-Fi to another channel. ESP-NOW is restarted then: it
-        would hear nothing there (esp-idf #18661)."""
+        """Follow a router to its channel, and return True if the channel has changed.
+
+        ESP-NOW is then restarted, as it would receive nothing on the new channel (esp-idf #18661).
+        """
         channel = self._wlan.config("channel")
         if channel == self.channel:
             return False
@@ -108,12 +124,12 @@ class EspNowRadio:
         return True
 
     def return_to(self, channel):
-        """Return to the cluster's `channel`, after Wi-Fi has looked for a router or left it."""
+        """Return to the cluster's `channel` after scanning for a router or leaving its network."""
         try:
             self._wlan.config(channel=channel)
             self.channel = channel
         except RuntimeError:
-            pass  # firmware.radio.channels tries again when it misses the leader
+            pass  # firmware.radio.channels retries when it loses the leader
         self._start()
 
     def _start(self):
@@ -132,7 +148,7 @@ class EspNowRadio:
         self._ahead = 0
 
     def off(self):
-        """Switch ESP-NOW off, which frees the memory of its buffer."""
+        """Switch ESP-NOW off, which frees its receive buffer."""
         self.espnow.active(False)
 
     def _restart(self):
@@ -150,11 +166,11 @@ class EspNowRadio:
 
     @property
     def ticks_ms(self):
-        # `espnow` returns a counter of 32 bits, but ticks_diff expects 30 bits.
+        # `espnow` returns a 32-bit counter, but ticks_diff expects 30 bits.
         return self._slot[3] & 0x3FFFFFFF
 
     def receive(self):
-        """Length of the next frame, 0 if there is none. Never blocks, never raises."""
+        """Read the next frame and return its length, or 0 if none. Never blocks or raises."""
         try:
             if not self._complete and not self._count_complete():
                 return 0
@@ -171,29 +187,33 @@ class EspNowRadio:
         return length
 
     def _count_complete(self):
-        """The number of complete frames in the receive buffer."""
-        if not self.espnow.any():  # takes no memory, unlike stats()
+        """Return the number of complete frames in the receive buffer."""
+        if not self.espnow.any():  # does not allocate, unlike stats()
             return 0
         self._complete = (self.espnow.stats()[3] - self.received - self._lost) & _COUNT
         if self._complete:
             self._is_odd = False
         elif self._is_odd:
-            raise ValueError  # still incomplete: this is the rest of a frame that was too long
+            raise ValueError  # still incomplete, so this is the remainder of an oversized frame
         else:
             self._is_odd = True
         return self._complete
 
     def _forget_senders(self):
-        """Empty the locked table of senders. In a MicroPython dict, the second word holds the
-        length, from bit 3 on, and a bit that locks it."""
+        """Unlock and clear the sender table.
+
+        The second word of a MicroPython dict holds a lock bit and, from bit 3 up, the length.
+        """
         word = id(self._senders) + 4
         if machine.mem32[word] == len(self._senders) << 3 | _LOCKED:
             machine.mem32[word] -= _LOCKED
             self._senders.clear()
 
     def send(self, frame):
-        """Broadcast `frame` (memoryview, at most 250 bytes). Returns True if the radio took it.
-        Does not wait for space in the queue: Raft repeats what was lost."""
+        """Broadcast `frame`, a memoryview of at most 250 bytes. Return True if it was queued.
+
+        This does not wait for space in the queue: Raft retransmits what is lost.
+        """
         if self.is_silent or not self._has_space():
             self.busy += 1
             return False
@@ -203,7 +223,7 @@ class EspNowRadio:
             self.failed += 1
             self._failures += 1
             if error.args[0] == _NO_MEM:
-                # The Wi-Fi driver has tried for 2 seconds, although its queue had space.
+                # The Wi-Fi driver failed for 2 seconds, although its queue had space.
                 self.is_silent = True
             elif self._failures >= _FAILURES_MAX:
                 self._recover()
@@ -225,7 +245,7 @@ class EspNowRadio:
             self._recoveries = 0
         elif time.ticks_diff(now_ms, self._answered_ms) > _STUCK_MS:
             self._answered_ms = now_ms
-            self._recover()  # frames that are never sent would fill the queue for ever
+            self._recover()  # stuck frames would otherwise block the queue forever
         return self._ahead <= _QUEUE_MAX
 
     def _recover(self):
@@ -234,8 +254,8 @@ class EspNowRadio:
         self._restart()
 
     def counts(self):
-        """Numbers since boot, as firmware.health.counts.RADIO names them."""
-        full = self.espnow.stats()[4]  # frames that found the receive buffer full
+        """Return the counters since boot, in the order of firmware.health.counts.RADIO."""
+        full = self.espnow.stats()[4]  # frames dropped because the receive buffer was full
         return (
             self.received,
             full,
@@ -248,6 +268,5 @@ class EspNowRadio:
 
 
 def random_below(n):
-    """A random integer of 0..n-1. The chip takes it from the noise of the radio, which must be
-    on."""
+    """Return a random integer from 0 to n - 1. The radio, the entropy source, must be on."""
     return random.getrandbits(16) * n >> 16

@@ -1,1 +1,1 @@
-"""What survives a power cut, on flash: the journal of the Raft log, files, and a few numbers."""
+"""Persistent storage in flash: the journal of the Raft log, files, and integers in NVS."""

@@ -1,26 +1,28 @@
-"""What all storage backends for a journal share: their errors, and the counts of a flash's wear.
+"""The base of all journal storage backends: their errors and their flash wear counters.
 
-A storage saves records in order, and knows what a power cut can leave on its medium. What the
-records mean is up to the journal. Nodes have a `firmware.storage.ring_storage.RingStorage`: its
-methods say what a storage does.
+A storage backend persists records in order, and knows which states a power cut can leave on its
+medium. The journal defines what the records mean. Nodes use
+`firmware.storage.ring_storage.RingStorage`, whose methods document the interface.
 """
 
 from raftnow.raft.message import const
 from raftnow.raft.wire import COMMAND_MAX
 
-RECORD_MAX = COMMAND_MAX + 32 + 13  # bytes: head, payload, checksum
-_ENDURANCE = const(100_000)  # erases that a sector of NOR flash survives (data sheets)
+RECORD_MAX = COMMAND_MAX + 32 + 13  # bytes: header, payload, checksum
+_ENDURANCE = const(100_000)  # erase cycles of a NOR flash sector, according to data sheets
 _YEAR_S = const(31_536_000)
-_ERASES_MIN = const(8)  # fewer say nothing about a rate
+_ERASES_MIN = const(8)  # fewer erases are too few to estimate a rate
 
 
 class JournalDamaged(Exception):
-    """The storage holds something that a power cut cannot explain; the text says what and where."""
+    """The storage is corrupt in a way that no power cut explains. The message says where."""
 
 
 def is_marked(byte):
-    """True if most bits of a mark are programmed, from 0xFF to 0. A single bit that flips, either
-    way, neither sets nor clears a mark."""
+    """Return True if most bits of a mark byte are programmed (from 0xFF to 0).
+
+    A single bit flip in either direction neither sets nor clears a mark.
+    """
     ones = 0
     while byte:
         byte &= byte - 1
@@ -29,13 +31,22 @@ def is_marked(byte):
 
 
 class JournalStorage:
-    """A storage that fails raises OSError. The member must stop then: what it was about to
-    acknowledge is not safe.
+    """The base class of storage backends.
 
-    Counted since boot: `writes` (records), `written` (bytes of them), `erases` (of sectors),
-    `forced` (erases that a write had to wait for), `saves`, `save_ms`, `save_ms_max`. Sectors:
-    `sectors` in all; of them `ready` (erased ahead), `dirty` (to be erased in a quiet moment) and
-    `bad` (cannot be erased or read, and are tried again after the next boot).
+    A backend that fails raises OSError. The node must then stop, because what it was about to
+    acknowledge is not durable.
+
+    Attributes:
+        writes: Records written since boot.
+        written: Their total size in bytes.
+        erases: Sector erases since boot.
+        forced: Erases that a write had to wait for.
+        saves, save_ms, save_ms_max: The number, total duration and longest duration of synchronous
+            writes since boot.
+        sectors: The total number of sectors.
+        ready: Sectors that are erased in advance.
+        dirty: Sectors awaiting a background erase.
+        bad: Sectors that cannot be erased or read. They are retried after the next boot.
     """
 
     def __init__(self):
@@ -52,27 +63,29 @@ class JournalStorage:
         self.save_ms_max = 0
 
     def append(self, record, sequence):
-        """Write `record`, whose sequence number is `sequence`; durable when `sync` returns."""
+        """Append `record` with number `sequence`. It is durable when `sync` returns."""
         self.writes += 1
         self.written += len(record)
 
     def note_save(self, ms):
-        """Somebody waited `ms` until something was durable."""
+        """Count a synchronous write that took `ms`."""
         self.saves += 1
         self.save_ms += ms
         self.save_ms_max = max(self.save_ms_max, ms)
 
     def lifetime_erases(self):
-        """Erases of all sectors since they were new, as far as this storage knows."""
+        """Return the total erase count of all sectors since they were new, as far as known."""
         return self.erases
 
     def erases_incurred(self):
-        """Erases that the writes since boot cost, now or later."""
+        """Return the erases that the writes since boot have caused, including pending ones."""
         return self.erases
 
     def years(self, uptime_s):
-        """How long the flash lasts at the rate of the last `uptime_s` seconds; None: unknown, or
-        more than 1000."""
+        """Estimate the flash lifetime in years from the wear in the last `uptime_s` seconds.
+
+        Returns None if it is unknown or over 1000 years.
+        """
         erases = self.erases_incurred()
         if erases < _ERASES_MIN or not uptime_s:
             return None

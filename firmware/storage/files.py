@@ -1,23 +1,23 @@
-"""The files of a board, and a reserve on its flash for the next app.
+"""A board's file system, with flash space reserved for the next app.
 
-An app may fill the flash. The app that corrects this comes by radio, and needs space, too. So
-some files reserve one block each. If the flash is full, the new app deletes one of them each
-time that it needs a block, and uses that at once, before the running app can.
+An app may fill the flash, but the app that fixes this is deployed by radio and needs space too. So
+a few placeholder files reserve one block each. If the flash is full, a download deletes one
+whenever it needs a block, and uses that block at once, before the running app can.
 """
 
 import os
 
 from raftnow.raft.message import const
 
-FULL = const(28)  # the errno of a full flash, for which MicroPython has no name
+FULL = const(28)  # ENOSPC, for which MicroPython has no name
 _RESERVE = "reserve."
-_COUNT = const(7)  # blocks: the longest app, and what firmware.apps.deploy leaves free
+_COUNT = const(7)  # blocks: the largest app, plus what firmware.apps.deploy keeps free
 _BLOCK_KB = const(4)
 _CHUNKS = const(16)  # a block is written in this many chunks, to save memory
 
 
 class Files:
-    """The files in the present folder. All methods raise OSError."""
+    """The files in the current directory. All methods may raise OSError."""
 
     names = staticmethod(os.listdir)
     open = staticmethod(open)
@@ -25,12 +25,12 @@ class Files:
     rename = staticmethod(os.rename)
 
     def free_kb(self):
-        """KB that a new app can use, the reserve included."""
+        """Return the KB available to a new app, including the reserve."""
         block, _, _, free = os.statvfs("/")[:4]
         return min(block * free // 1024 + self.reserve_kb(), 0xFFFF)
 
     def keep_reserve(self):
-        """A generator that fills up the reserve: a block with each `next`, while there is space."""
+        """Refill the reserve while there is space. This generator yields after each block."""
         chunk = bytes(_BLOCK_KB * 1024 // _CHUNKS)
         for number in range(_COUNT):
             name = _RESERVE + str(number)
@@ -45,7 +45,7 @@ class Files:
                 yield None
 
     def give_reserve(self):
-        """Free one block. Raises OSError if the reserve is empty."""
+        """Release one block of the reserve. Raises OSError if the reserve is empty."""
         for name in os.listdir():
             if name.startswith(_RESERVE):
                 os.remove(name)
@@ -53,7 +53,7 @@ class Files:
         raise OSError(FULL)
 
     def reserve_kb(self):
-        """KB in the reserve."""
+        """Return the size of the reserve in KB."""
         return _BLOCK_KB * sum([name.startswith(_RESERVE) for name in os.listdir()])
 
 

@@ -1,20 +1,20 @@
-"""The journal: everything that a node must still know after a power cut.
+"""The journal: a write-ahead log of all the state that a node must retain across a power cut.
 
-A node acknowledges a write only after its record is on flash. So if the power goes during a write,
-only a record that nobody relies on yet is lost. Records are appended:
+A node acknowledges a write only after its record is in flash, so a power cut during a write loses
+only a record that nothing relies on yet. Records are appended in this format:
 
     | mark u8 | check u8 | type u8 | length u16 | sequence u32 | payload | CRC-32 u32 |
 
-`check` protects the length, and the CRC everything but the mark. The mark (0) is programmed last,
-and before anything depends on the record. At the next start, the node finds:
+`check` protects the length, and the CRC protects everything but the mark. The mark (0) is
+programmed last, and before anything depends on the record. Recovery distinguishes four cases:
 
-    CRC good, mark set    a record
-    CRC good, no mark     a complete record that was never acknowledged: it is kept, and marked
-    CRC bad,  no mark     a record that a power cut has torn: it is dropped
-    CRC bad,  mark set    damage: an acknowledged record is lost, and the node must not vote
+    CRC good, mark set    a valid record
+    CRC good, no mark     a complete record that was never acknowledged: it is kept and marked
+    CRC bad,  no mark     a record torn by a power cut: it is dropped
+    CRC bad,  mark set    damage: an acknowledged record is lost, so the node must not vote
 
-A torn record that is not the last one is damage, too, and so is a gap in the sequence numbers.
-docs/inside.md has a drawing.
+A torn record that is not the last one is also damage, and so is a gap in the sequence numbers.
+docs/inside.md has a diagram.
 """
 
 from binascii import crc32
@@ -29,18 +29,18 @@ _FOOT = const(4)
 _MARK = const(0)
 _PAYLOAD_MAX = RECORD_MAX - _HEAD - _FOOT
 
-_HARD_STATE = const(1)  # term u32, vote u32: in one record, so that they always match
+_HARD_STATE = const(1)  # term u32, vote u32: one record, so that they change atomically
 _EPOCH = const(3)  # epoch u32
-SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk: counts when it is complete
-_IDENTITY = const(5)  # id u8, incarnation u16, chip u32: of the node to which the journal belongs
-# Generation u16 of the cluster (firmware.membership.recovery). Without this record, it is 1.
+SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk; valid once complete
+_IDENTITY = const(5)  # id u8, incarnation u16, chip u32 of the journal's owner
+# The cluster's generation u16 (firmware.membership.recovery). It is 1 if there is no such record.
 _GENERATION = const(6)
-# Index u32, term u32, kind u8, then length u8 and data of each entry. They replace all entries from
-# that index on.
+# Index u32, term u32, kind u8, then length u8 and data for each entry. They replace all entries
+# from that index on.
 _ENTRIES = const(7)
 _CHUNK = const(160)
 
-# The least and the most bytes of a payload.
+# The minimum and maximum payload size of each record type, in bytes.
 SIZES = {
     _HARD_STATE: (8, 8),
     _ENTRIES: (10, _PAYLOAD_MAX),
@@ -52,10 +52,12 @@ SIZES = {
 
 
 class Journal:
-    """Writes records to `storage`, a `firmware.storage.base.JournalStorage`. They are durable when
-    `sync` returns.
+    """A node's journal. Records are durable once `sync` returns.
 
-    `generation`: of the cluster, as `recover` found it. It is saved with the next identity.
+    Attributes:
+        storage: The firmware.storage.base.JournalStorage that holds the records.
+        generation: The cluster's generation, as read by `recover`. It is written along with the
+            next identity record.
     """
 
     def __init__(self, storage):
@@ -66,32 +68,38 @@ class Journal:
         self._epoch = 0
         self._buf = bytearray(RECORD_MAX)
         self._view = memoryview(self._buf)
-        # `_buf` may hold an unfinished record of entries: `_end` is where it ends (0: there is
-        # none), the others say which entry can be added to it.
+        # `_buf` may hold an open record of entries that ends at `_end` (0 if there is none). The
+        # other three fields describe the entry that can be added to it.
         self._end = 0
         self._next = self._term = self._kind = 0
 
     def recover(self):
-        """Read the whole storage; call this once, first. Returns a Recovered. Raises
-        JournalDamaged."""
+        """Read the entire journal. Call this once, before any other method.
+
+        Returns:
+            Its contents, as a Recovered.
+
+        Raises:
+            JournalDamaged: The journal is corrupt in a way that no power cut explains.
+        """
         recovery = Recovery(self.storage)
         try:
-            found = recovery.run()
+            recovered = recovery.run()
         finally:
-            # Also if the journal is damaged.
+            # Keep the generation even if the journal is damaged.
             self.generation = recovery.generation
         self._sequence = recovery.sequence
-        self._identity, self._epoch = found.identity, found.epoch
-        return found
+        self._identity, self._epoch = recovered.identity, recovered.epoch
+        return recovered
 
     def hard_state(self, term, vote):
-        """Write term and vote."""
+        """Write the current term and vote."""
         self._close()
         pack_into("<II", self._buf, _HEAD, _counter(term), vote)
         self._append(_HARD_STATE, 8)
 
     def identity(self, member, incarnation, chip):
-        """Write which node the journal belongs to."""
+        """Write the identity of the node that owns the journal."""
         self._close()
         self._identity = (member, incarnation, chip)
         pack_into("<BHI", self._buf, _HEAD, member, incarnation, chip)
@@ -108,8 +116,10 @@ class Journal:
         self._append(_EPOCH, 4)
 
     def entry(self, index, entry):
-        """Write the entry at `index`. It replaces the entries from there on. Consecutive entries
-        share a record if they fit."""
+        """Write `entry`, a (term, kind, data), at `index`, replacing all entries from there on.
+
+        Consecutive entries share a record if they fit.
+        """
         term, kind, data = entry
         size = 1 + len(data)
         follows = index == self._next and term == self._term and kind == self._kind
@@ -126,15 +136,14 @@ class Journal:
         self._next = index + 1
 
     def _close(self):
-        """Finish the record of entries, if one was begun."""
+        """Append the open record of entries, if there is one."""
         end = self._end
         if end:
             self._end = 0
             self._append(_ENTRIES, end - _HEAD)
 
     def reset(self, member, incarnation, chip):
-        """Replace everything by an empty journal with a new identity; returns when that is
-        durable."""
+        """Durably replace the journal with an empty one that has a new identity."""
         self.storage.discard()
         self._begin()
         self.identity(member, incarnation, chip)
@@ -142,19 +151,26 @@ class Journal:
         self.storage.finish()
 
     def snapshot(self, snapshot):
-        """Write `snapshot`, which replaces the entries up to its index. Later entries stay only if
-        the log has the same entry at that index (§7)."""
+        """Write `snapshot`, which replaces the entries up to its index.
+
+        Later entries are retained only if the log has a matching entry at that index (§7).
+        """
         for offset in range(0, max(len(snapshot.data), 1), _CHUNK):
             self._chunk(snapshot, offset)
 
     def needs_compaction(self):
-        """True if it is time to `rewrite` the journal, with or without a new snapshot."""
+        """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""
         return self._identity is not None and self.storage.needs_compaction()
 
     def rewrite(self, term, vote, snapshot, log):
-        """Replace everything by `snapshot` (none if its index is 0) and the later entries of `log`;
-        returns when that is durable. After a power cut before that, the old journal is still
-        there."""
+        """Compact the journal atomically and durably. A power cut leaves the old or the new one.
+
+        Args:
+            term: The current term.
+            vote: The vote in that term.
+            snapshot: The latest snapshot, which is omitted if its index is 0.
+            log: The log, whose entries after the snapshot are written.
+        """
         self._begin()
         self.identity(*self._identity)
         self.epoch(self._epoch)
@@ -194,7 +210,7 @@ class Journal:
         self.storage.append(self._view[: end + _FOOT], self._sequence)
 
     def sync(self):
-        """Return when everything that was written is durable."""
+        """Block until everything written so far is durable."""
         self._close()
         self.storage.sync()
 
@@ -210,8 +226,14 @@ def _counter(value):
 
 
 class Recovered:
-    """What the journal holds: `identity` (id, incarnation, chip), None if it belongs to nobody;
-    `term`, `vote`, `epoch`; `snapshot` or None; `entries` after it, each (term, kind, data)."""
+    """The contents of a journal.
+
+    Attributes:
+        identity: The owner's (id, incarnation, chip), or None if there is no owner.
+        term, vote, epoch: The last values written.
+        snapshot: The latest complete snapshot, or None.
+        entries: The log entries after the snapshot, each (term, kind, data).
+    """
 
     def __init__(self):
         self.identity: tuple | None = None
@@ -226,26 +248,28 @@ class Recovered:
 
 
 class Recovery:
-    """Reads the journal in `storage`, a `firmware.storage.base.JournalStorage`.
+    """A replay of the journal in `storage`, a `firmware.storage.base.JournalStorage`.
 
-    `generation` of the cluster and `sequence` number of the last record: as of what was read so
-    far.
+    Attributes:
+        generation: The cluster's generation, according to the records read so far.
+        sequence: The sequence number of the last record read.
     """
 
     def __init__(self, storage):
         self.storage = storage
         self.generation = 1
         self.sequence = 0
-        self._partial_snapshot: bytearray | None = None  # a snapshot that is not complete yet
+        # Data of a snapshot that is still incomplete.
+        self._partial_snapshot: bytearray | None = None
         self._partial_index = 0
 
     def run(self):
-        """Read the whole storage. Returns a Recovered. Raises JournalDamaged."""
-        found = Recovered()
+        """Replay all records and return a Recovered. Raises JournalDamaged."""
+        recovered = Recovered()
         storage = self.storage
         storage.find()
         while True:
-            torn_at = self._read_part(found)
+            torn_at = self._read_part(recovered)
             before = storage.next_part()
             if before is None:
                 break
@@ -253,24 +277,22 @@ class Recovery:
                 raise JournalDamaged("records are missing before %s" % storage.location(0))
         if torn_at is not None:
             storage.cut(torn_at)
-        return found
+        return recovered
 
-    def _read_part(self, found):
-        """Read the records of this part. Returns where a torn record begins, None if there is
-        none."""
+    def _read_part(self, recovered):
+        """Replay the current part. Return the offset of a torn record, or None."""
         at = 0
         while True:
             head = self.storage.read(_HEAD)
             if not head:
                 return None
-            size = self._read_record(head, found, at)
+            size = self._read_record(head, recovered, at)
             if not size:
                 return at
             at += size
 
-    def _read_record(self, head, found, at):
-        """Read the record at byte `at`, which begins with `head`. Returns its size, 0 if it is
-        torn."""
+    def _read_record(self, head, recovered, at):
+        """Replay the record at offset `at` with header `head`. Return its size, or 0 if torn."""
         storage = self.storage
         is_short = len(head) < _HEAD
         rest = b""
@@ -286,12 +308,12 @@ class Recovery:
         if sequence != self.sequence + 1:
             raise JournalDamaged("records are missing before %s" % storage.location(at))
         self.sequence = sequence
-        self._restore(kind, rest[:length], found, at)
+        self._restore(kind, rest[:length], recovered, at)
         if mark != _MARK:
             storage.mark(at)
         return _HEAD + length + _FOOT
 
-    def _restore(self, kind, payload, found, at):
+    def _restore(self, kind, payload, recovered, at):
         if kind not in SIZES:
             raise JournalDamaged("unknown record type %d at %s" % (kind, self.storage.location(at)))
         least, most = SIZES[kind]
@@ -301,17 +323,17 @@ class Recovery:
                 % (self.storage.location(at), len(payload), kind, least, most)
             )
         if kind == _HARD_STATE:
-            found.term, found.vote = self._numbers("<II", payload, at)
+            recovered.term, recovered.vote = self._numbers("<II", payload, at)
         elif kind == _EPOCH:
-            found.epoch = self._numbers("<I", payload, at)[0]
+            recovered.epoch = self._numbers("<I", payload, at)[0]
         elif kind == _IDENTITY:
-            found.identity = self._numbers("<BHI", payload, at)
+            recovered.identity = self._numbers("<BHI", payload, at)
         elif kind == _GENERATION:
             self.generation = self._numbers("<H", payload, at)[0]
         elif kind == _ENTRIES:
             index, term, entry_kind = self._numbers("<IIB", payload, at)
-            position = index - (0 if found.snapshot is None else found.snapshot.index)
-            if not 1 <= position <= len(found.entries) + 1:
+            position = index - (0 if recovered.snapshot is None else recovered.snapshot.index)
+            if not 1 <= position <= len(recovered.entries) + 1:
                 raise JournalDamaged(
                     "entry %d at %s leaves a gap in the log" % (index, self.storage.location(at))
                 )
@@ -320,18 +342,18 @@ class Recovery:
                     "the entry at %s is of unknown kind %d"
                     % (self.storage.location(at), entry_kind)
                 )
-            while len(found.entries) >= position:
-                found.entries.pop()
+            while len(recovered.entries) >= position:
+                recovered.entries.pop()
             start = 9
             while start < len(payload):
                 end = start + 1 + payload[start]
                 if end > len(payload):
                     raise JournalDamaged("an entry at %s is too long" % self.storage.location(at))
-                found.entries.append((term, entry_kind, payload[start + 1 : end]))
+                recovered.entries.append((term, entry_kind, payload[start + 1 : end]))
                 start = end
         elif kind == SNAPSHOT:
             index, term, total, offset = self._numbers("<IIHH", payload, at)
-            if index < (1 if found.snapshot is None else found.snapshot.index):
+            if index < (1 if recovered.snapshot is None else recovered.snapshot.index):
                 raise JournalDamaged(
                     "the snapshot at %s replaces no entries" % self.storage.location(at)
                 )
@@ -344,10 +366,10 @@ class Recovery:
             partial.extend(payload[12:])
             if len(partial) >= total:
                 self._partial_snapshot = None
-                _install_snapshot(found, Snapshot(index, term, bytes(partial)))
+                _install_snapshot(recovered, Snapshot(index, term, bytes(partial)))
 
     def _numbers(self, layout, payload, at):
-        """The numbers at the beginning of `payload`, from the record at byte `at`."""
+        """Unpack and range-check the leading integers of the record at offset `at`."""
         numbers = unpack_from(layout, payload)
         if max(numbers) >= COUNTER_LIMIT:
             raise JournalDamaged(
@@ -356,16 +378,15 @@ class Recovery:
         return numbers
 
 
-def _install_snapshot(found, snapshot):
-    """Entries after the snapshot stay if the log has the snapshot's last entry (Figure 13, 6 and
-    7)."""
-    position = snapshot.index - (0 if found.snapshot is None else found.snapshot.index)
-    entries = found.entries
+def _install_snapshot(recovered, snapshot):
+    """Keep later entries only if the log has the snapshot's last entry (Figure 13, steps 6, 7)."""
+    position = snapshot.index - (0 if recovered.snapshot is None else recovered.snapshot.index)
+    entries = recovered.entries
     # `position` is 0 if the same snapshot is written again: then all entries stay.
     if position and (position > len(entries) or entries[position - 1][0] != snapshot.term):
         position = len(entries)
-    found.entries = entries[position:]
-    found.snapshot = snapshot
+    recovered.entries = entries[position:]
+    recovered.snapshot = snapshot
 
 
 def _crc(head, rest, length):

@@ -1,20 +1,20 @@
-"""Where a node's journal is stored: raw NOR flash, a ring of sectors of 4 KB, erased ahead.
+"""Journal storage on raw NOR flash: a ring of 4 KB sectors that are erased in advance.
 
     | erased: magic u32, erases u32, CRC-32 u32 |                                  bytes 0-11
     | opened: number u32, previous u32, before u32, CRC-32 u32 | complete | closed |    12-29
     | records ...                                                                       32-4095
 
-Programming clears bits, and an erase sets all bits of a sector. "Erased" is written after each
-erase: a sector without it may be only half erased. "Opened" is written when the sector is taken
-into use. `number` is higher than any before. `previous` is the number of the sector that this one
-continues, 0 in the first sector of a state. `before` is the sequence number of the last record in
-that sector.
+Programming clears bits, and an erase sets all bits of a sector. The "erased" header is written
+after each erase, so a sector without it may be only partly erased. The "opened" header is written
+when the sector is allocated. Its `number` is higher than all earlier ones. The sectors of one
+version of the journal form a chain: `previous` is the number of the preceding sector, or 0 in the
+first one, and `before` is the sequence number of the preceding sector's last record.
 
-`complete` and `closed` are marks: bytes that are programmed to 0, of which most bits decide. A new
-state counts once its first sector is marked `complete`. Only then are the sectors of the old state
-erased. A sector is marked `closed` when the next one is opened. So if the newest sector that a
-node finds is closed, sectors are missing, and the node must not vote. Together, this means that
-an older state is never taken for the newest. docs/inside.md has a drawing.
+`complete` and `closed` are marks: bytes that are programmed to 0, and read by a majority of their
+bits. A new chain becomes valid when its first sector is marked `complete`, and only then is the old
+chain erased. A sector is marked `closed` when the next one is opened. So if the newest sector found
+at boot is closed, sectors are missing, and the node must not vote. Together, these rules ensure
+that an older chain is never mistaken for the newest. docs/inside.md has a diagram.
 """
 
 from array import array
@@ -32,29 +32,32 @@ _COMPLETE = const(28)
 _CLOSED = const(29)
 _RECORDS = const(32)
 
-# What a sector is used for.
-_DIRTY = const(0)  # nothing: it has to be erased
-_READY = const(1)  # nothing: it is erased
-_TAKEN = const(2)  # the present state, or the new one that is being written
-_BAD = const(3)  # nothing: it cannot be erased or read
+# Sector states.
+_DIRTY = const(0)  # unused, and must be erased
+_READY = const(1)  # unused and erased
+_TAKEN = const(2)  # part of the current chain, or of the new one that is being written
+_BAD = const(3)  # cannot be erased or read
 
 _AHEAD_AT_BOOT = const(2)
-_RESERVE = const(3)  # sectors: enough to rewrite a state
-_GROWS_MAX = const(6)  # sectors until a state is rewritten: at boot, all of them are read
+_RESERVE = const(3)  # sectors: enough for one compaction
+_GROWS_MAX = const(6)  # sectors that a chain may grow before compaction; boot reads them all
 _RUN_MAX = const(512)  # bytes of records that are programmed together
 _ERASE = const(6)  # ioctl
-_NUMBERS_APART = const(1000)  # more than are skipped in a row by states that were never completed
+_NUMBERS_APART = const(1000)  # more than consecutive incomplete chains can skip
 _ENOSPC = const(28)
 _EIO = const(5)
-_INVALID_HEADER = bytes(_COMPLETE)  # makes a header invalid; the marks stay as they are
-_NO_RECORD = const(8)  # this many zeros after a record's mark make the record invalid
+_INVALID_HEADER = bytes(_COMPLETE)  # invalidates a header without changing the marks
+_NO_RECORD = const(8)  # this many zeros after a record's mark invalidate the record
 _BLANK = b"\xff" * 128
 _MARK = b"\0"
 
 
 class RingStorage(JournalStorage):
-    """Storage on `partition`, an `esp32.Partition` with blocks of 4096 bytes. Raises ValueError if
-    it is too small."""
+    """Journal storage on `partition`, an `esp32.Partition` with 4096-byte blocks.
+
+    Raises:
+        ValueError: The partition is too small, or has a different block size.
+    """
 
     def __init__(self, partition):
         super().__init__()
@@ -66,28 +69,28 @@ class RingStorage(JournalStorage):
             )
         self.sectors = count
         self._flash = partition
-        self._uses = bytearray(count)  # of each sector: _DIRTY, _READY, _TAKEN or _BAD
-        self._erases = array("I", [0] * count)  # of each sector since it was new
-        self._chain = []  # sectors of the state, oldest first
-        self._previous_sequences = []  # at boot: the last record before each sector of the state
+        self._uses = bytearray(count)  # each sector's state: _DIRTY, _READY, _TAKEN or _BAD
+        self._erases = array("I", [0] * count)  # each sector's lifetime erase count
+        self._chain = []  # sectors of the current chain, oldest first
+        self._previous_sequences = []  # during recovery: `before` of each sector in the chain
         self._rewriting = False
-        self._replaced = -1  # the newest sector of the state that is being replaced
-        self._length_at_rewrite = 1  # sectors that the state had when it was rewritten
+        self._replaced = -1  # the newest sector of the chain that is being replaced
+        self._length_at_rewrite = 1  # length of the chain after the last compaction
         self._newest = -1  # the sector that is being written
         self._number = 0  # number of that sector
         self._highest = 0  # the highest number that any sector has had
-        self._opened = 0  # sectors since boot
-        self._at = SECTOR  # where the next record goes
-        self._run = bytearray(_RUN_MAX)  # records that are not programmed yet
+        self._opened = 0  # sectors opened since boot
+        self._at = SECTOR  # offset of the next record
+        self._run = bytearray(_RUN_MAX)  # buffered records, not yet programmed
         self._run_view = memoryview(self._run)
-        self._starts = []  # where in `_run` each record begins
+        self._starts = []  # offset of each record in `_run`
         self._length = 0  # bytes of all records in `_run`
         self._small = bytearray(len(_BLANK))
         self._view = memoryview(self._small)
         self._part = 0  # position in `_chain` of the sector that is being read
         self._buffer = None  # contents of that sector
-        self._pos = 0  # where in `_buffer` the next read begins
-        self._end = 0  # where in `_buffer` the records end, and only blank bytes follow
+        self._pos = 0  # read offset in `_buffer`
+        self._end = 0  # end of the records in `_buffer`; only blank bytes follow
 
     def erases_incurred(self):
         return self._opened
@@ -98,8 +101,11 @@ class RingStorage(JournalStorage):
     # Recovery.
 
     def find(self):
-        """Go to the start of the newest complete state. Call this once, before `read`. Raises
-        JournalDamaged."""
+        """Find the newest complete chain and seek to its start. Call this once, before `read`.
+
+        Raises:
+            JournalDamaged: A sector is missing, duplicated or unreadable.
+        """
         opened, orphan, torn = self._scan()
         chain = []
         lost = 0
@@ -108,8 +114,8 @@ class RingStorage(JournalStorage):
             chain, lost = _chain_to(number, opened)
             if lost or self._has_mark(opened[chain[0]][0], _COMPLETE):
                 break
-            # The power went before this state was complete, so it never counted. The newest sector
-            # goes first: if the power goes again meanwhile, the rest is still an incomplete state.
+            # Power failed before this chain was complete, so it was never valid. Invalidate its
+            # newest sector first: after another power cut, the rest is still an incomplete chain.
             while chain:
                 number = chain.pop()
                 self._invalidate(opened.pop(number)[0])
@@ -126,7 +132,7 @@ class RingStorage(JournalStorage):
         self._number = number
         if self._has_mark(self._newest, _CLOSED):
             raise JournalDamaged("the sector after number %d of the journal is missing" % number)
-        # A power cut may have left out or torn what follows: write it again.
+        # A power cut may have skipped or torn the following writes, so repeat them.
         self._settle(torn)
         self._head(self._newest, number, *opened[number][1:])
         self._mark(opened[chain[0]][0], _COMPLETE)
@@ -144,9 +150,13 @@ class RingStorage(JournalStorage):
         self._load(0)
 
     def _scan(self):
-        """Read all headers. Returns {number: (sector, previous, before)} of the sectors in use, one
-        sector with records but without a valid header (-1: there is none), and the sectors whose
-        header is torn."""
+        """Read all sector headers.
+
+        Returns:
+            (opened, orphan, torn). `opened` is {number: (sector, previous, before)} for the sectors
+            in use, `orphan` is a sector with records but no valid header or else -1, and `torn`
+            lists the sectors with a torn header.
+        """
         opened = {}
         orphan = -1
         torn = []
@@ -181,13 +191,16 @@ class RingStorage(JournalStorage):
             self._highest += _NUMBERS_APART
         most = max(self._erases)
         for sector in range(self.sectors):
-            # The power went right after an erase, before the count was written. Sectors wear alike.
+            # A power cut right after an erase loses the count. Wear is even, so use the maximum.
             self._erases[sector] = self._erases[sector] or most
         return opened, orphan, torn
 
     def _settle(self, torn):
-        """Make torn headers invalid for good. A bit that a power cut left between 0 and 1 may be
-        read either way: the same header could be valid at the next boot."""
+        """Invalidate torn headers permanently.
+
+        A bit that a power cut left half programmed may read as 0 or 1, so the same header could
+        appear valid at the next boot.
+        """
         for sector in torn:
             self._invalidate(sector)
 
@@ -206,7 +219,7 @@ class RingStorage(JournalStorage):
         self._end = max(end, _RECORDS)
 
     def read(self, n):
-        """The next `n` bytes of this part, fewer at its end. A part is a sector."""
+        """Read the next `n` bytes of the current part (a sector), or fewer at its end."""
         if self._pos >= self._end:
             return b""
         chunk = bytes(self._buffer[self._pos : self._pos + n])
@@ -214,8 +227,11 @@ class RingStorage(JournalStorage):
         return chunk
 
     def next_part(self):
-        """Go to the next part. Returns the sequence number of the last record before it, None if
-        there are no more parts."""
+        """Advance to the next part.
+
+        Returns:
+            The sequence number of the last record before it, or None if there are no more parts.
+        """
         if self._part + 1 < len(self._chain):
             self._load(self._part + 1)
             return self._previous_sequences[self._part]
@@ -226,34 +242,37 @@ class RingStorage(JournalStorage):
         return None
 
     def location(self, at):
-        """Where byte `at` of this part is, for people."""
+        """Describe offset `at` of the current part, for error messages."""
         if not self._chain:
             return "the empty journal"
         return "byte %d of sector %d" % (_RECORDS + at, self._chain[self._part])
 
     def is_torn(self, at, is_short):
-        """True if a power cut explains that there is no valid record at byte `at` of this part;
-        `is_short`: the part ends within the record."""
+        """Return True if a power cut explains the invalid record at offset `at` of this part.
+
+        `is_short` means that the part ends within the record.
+        """
         at += _RECORDS
         return not is_marked(self._buffer[at]) and self._end - at <= _RUN_MAX
 
     def mark(self, at):
-        """Set the missing mark of the record at byte `at` of this part, which is complete. Call
-        this before anything depends on the record."""
-        # A bit of the record itself may be undecided: program it again (see _settle).
+        """Set the missing mark of the complete record at offset `at` of the current part.
+
+        Call this before anything depends on the record.
+        """
+        # A bit of the record itself may be half programmed, so program it again (see _settle).
         begin = _RECORDS + at
         sector = self._chain[self._part]
         self._program(sector, begin + 1, self._buffer[begin + 1 : self._pos])
         self._mark(sector, begin)
 
     def cut(self, at):
-        """Drop the torn record at byte `at` of the last part. The next record opens a new
-        sector."""
+        """Drop the torn record at offset `at` of the last part, and stop using that sector."""
         begin = _RECORDS + at + 1
         try:
             self._program(self._newest, begin, bytes(min(_NO_RECORD, SECTOR - begin)))
         except OSError:
-            pass  # a bit cannot be programmed: the other zeros are enough
+            pass  # if one bit cannot be programmed, the other zeros suffice
         self._at = SECTOR
 
     # Writing.
@@ -273,10 +292,11 @@ class RingStorage(JournalStorage):
         self._at += size
 
     def sync(self):
-        """Return when everything that was appended is durable.
+        """Block until all appended records are durable.
 
-        Programs all waiting records together, then their marks. Bytes that are programmed to 0xFF
-        stay as they are."""
+        The buffered records are programmed together, and then their marks. Programming 0xFF leaves
+        a byte unchanged.
+        """
         if not self._length:
             return
         at = self._at - self._length
@@ -295,7 +315,7 @@ class RingStorage(JournalStorage):
         self._length = 0
 
     def begin(self):
-        """Begin a new state: what is appended from now on, up to `finish`."""
+        """Begin a new chain, which receives all records that are appended until `finish`."""
         self._starts.clear()
         self._length = 0
         self._replaced = self._newest
@@ -304,8 +324,10 @@ class RingStorage(JournalStorage):
         self._at = SECTOR
 
     def finish(self):
-        """Replace the old state by the new one, in one atomic step; returns when that is durable.
-        After a power cut before that, the old state is still there."""
+        """Atomically and durably replace the old chain with the new one.
+
+        A power cut before this point leaves the old chain intact.
+        """
         self.sync()
         self._program(self._chain[0], _COMPLETE, _MARK)
         if self._replaced >= 0 and self._replaced not in self._chain:
@@ -317,18 +339,17 @@ class RingStorage(JournalStorage):
                 self._use(sector, _DIRTY)
 
     def discard(self):
-        """The old state need not survive a power cut any more: its sectors may be erased before a
-        new one is complete."""
+        """Give up the old chain, so that it may be erased before a new one is complete."""
         for sector in self._chain:
             self._use(sector, _DIRTY)
 
     def needs_compaction(self):
-        """True if the state would take much less space if it was rewritten."""
+        """Return True if rewriting the journal would free a lot of space."""
         most = min(_GROWS_MAX, (self.sectors - self.bad) // 4)
         return len(self._chain) - self._length_at_rewrite >= most
 
     def _open(self, before):
-        """Open the next sector; `before`: sequence number of the last record in the present one."""
+        """Open the next sector. `before` is the sequence number of the last record so far."""
         previous = self._number if self._chain else 0
         while True:
             sector = self._take()
@@ -342,7 +363,7 @@ class RingStorage(JournalStorage):
         if self._chain:
             self._mark(self._newest, _CLOSED)
         elif not self._rewriting:
-            self._program(sector, _COMPLETE, _MARK)  # there is no older state
+            self._program(sector, _COMPLETE, _MARK)  # there is no older chain
         self._use(sector, _TAKEN)
         self._chain.append(sector)
         self._opened += 1
@@ -351,14 +372,14 @@ class RingStorage(JournalStorage):
         self._at = _RECORDS
 
     def _head(self, sector, number, previous, before):
-        """Write into the header of `sector` that it is opened."""
+        """Write the "opened" header of `sector`."""
         head = self._small
         pack_into("<III", head, 0, number, previous, before)
         pack_into("<I", head, 12, crc32(self._view[:12]))
         self._program(sector, _OPENED, bytes(head[:16]))
 
     def _take(self):
-        """An erased sector. If none was erased ahead, a write waits here for an erase."""
+        """Return an erased sector. If none is ready, erase one now, which delays the write."""
         while not self.ready:
             if not self.dirty:
                 raise OSError(_ENOSPC)
@@ -366,25 +387,24 @@ class RingStorage(JournalStorage):
             self._erase(self._next(_DIRTY))
         return self._next(_READY)
 
-    # In quiet moments.
+    # Background erase.
 
     def background_erase(self):
-        """Erase one sector, if any is dirty. The node is deaf meanwhile."""
+        """Erase one dirty sector, if there is one. The node handles no frames meanwhile."""
         if self.dirty:
             self._erase(self._next(_DIRTY))
 
     def needs_erase(self):
-        """True if one of the next writes may have to wait for an erase, unless `background_erase`
-        is called."""
+        """Return True if an upcoming write may block on an erase without `background_erase`."""
         return self.ready < _RESERVE and self.dirty > 0
 
     def _erase_ahead(self):
-        """At boot, nobody waits for this node yet."""
+        """Erase a few sectors at boot, while no peer is waiting for this node yet."""
         while self.ready < _AHEAD_AT_BOOT and self.dirty:
             self.background_erase()
 
     def _next(self, use):
-        """The next sector around the ring that is used for `use`. So all sectors wear alike."""
+        """Return the next sector in state `use`, in ring order for wear levelling."""
         sector = self._newest
         for _ in range(self.sectors):
             sector = (sector + 1) % self.sectors
@@ -394,7 +414,7 @@ class RingStorage(JournalStorage):
     def _erase(self, sector):
         self.erases += 1
         try:
-            # Invalid first: the header of a half erased sector must not look valid.
+            # Invalidate first: the header of a partly erased sector must not look valid.
             self._flash.writeblocks(sector, _INVALID_HEADER, 0)
             self._flash.ioctl(_ERASE, sector)
             if not self._is_blank(sector, 0):
@@ -409,22 +429,21 @@ class RingStorage(JournalStorage):
             return
         self._use(sector, _READY)
 
-    # The chip.
+    # Flash access.
 
     def _use(self, sector, use):
-        """Sector `sector` is used for `use` from now on."""
-        for what, change in ((self._uses[sector], -1), (use, 1)):
-            if what == _DIRTY:
+        """Change the state of `sector` to `use`, and update the counters."""
+        for state, change in ((self._uses[sector], -1), (use, 1)):
+            if state == _DIRTY:
                 self.dirty += change
-            elif what == _READY:
+            elif state == _READY:
                 self.ready += change
-            elif what == _BAD:
+            elif state == _BAD:
                 self.bad += change
         self._uses[sector] = use
 
     def _program(self, sector, at, data):
-        """Clear bits of `sector`, and read them back. Raises OSError if they are not as
-        expected."""
+        """Program `data` at offset `at` of `sector` and verify it. Raises OSError on a mismatch."""
         self._flash.writeblocks(sector, data, at)
         for begin in range(0, len(data), len(_BLANK)):
             chunk = data[begin : begin + len(_BLANK)]
@@ -438,23 +457,23 @@ class RingStorage(JournalStorage):
         return is_marked(self._small[0])
 
     def _mark(self, sector, at):
-        """Set a mark, or complete it. If some of its bits fail, the others are enough."""
+        """Set or complete a mark. If some of its bits fail, the others suffice."""
         try:
             self._program(sector, at, _MARK)
         except OSError:
             pass
 
     def _invalidate(self, sector):
-        """Make the header of `sector` invalid: it is not part of the journal any more."""
+        """Invalidate the header of `sector`, which removes the sector from the journal."""
         try:
             self._program(sector, 0, _INVALID_HEADER)
         except OSError:
-            pass  # later sectors get higher numbers, so this one does not count
+            pass  # later sectors get higher numbers, so this one is ignored
 
     def _is_blank(self, sector, at):
-        """True if nothing is programmed from byte `at` to the end of `sector`."""
+        """Return True if `sector` is erased from offset `at` to its end."""
         while at < SECTOR:
-            at = min(at, SECTOR - len(_BLANK))  # always a full chunk: that makes no garbage
+            at = min(at, SECTOR - len(_BLANK))  # always read a full chunk, to avoid allocating
             self._flash.readblocks(sector, self._small, at)
             if self._small != _BLANK:
                 return False
@@ -463,13 +482,15 @@ class RingStorage(JournalStorage):
 
 
 def _is_good(head, begin, end):
-    """True if the last four of the bytes from `begin` to `end` are the CRC of the others."""
+    """Return True if head[begin:end] ends with the CRC-32 of its preceding bytes."""
     return crc32(head[begin : end - 4]) == unpack_from("<I", head, end - 4)[0]
 
 
 def _chain_to(number, opened):
-    """(numbers of the sectors of the state that ends with sector `number`, oldest first; the number
-    of one that is missing, 0 if none is)."""
+    """Follow the chain back from the sector with `number`.
+
+    Return (its sector numbers, oldest first; the number of a missing sector, or 0 if none is).
+    """
     chain = []
     while number:
         if number not in opened:

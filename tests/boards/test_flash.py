@@ -447,7 +447,7 @@ def test_invalid_setting_is_rejected_before_any_board_is_provisioned(tmp_path):
     ClusterConfig.create("garden", [], settings={"led": 99}).save(file)
     before = file.read_bytes()
     board = provision.BoardIdentity("0123456789ab", "")
-    with pytest.raises(ClusterError, match="cluster.toml: led is an integer of"):
+    with pytest.raises(ClusterError, match="cluster.toml: led must be an integer from"):
         flash.Flasher(file, FakeReporter())._assign([board])
     assert file.read_bytes() == before
 

@@ -455,7 +455,7 @@ def test_restart_waits_for_the_requested_patch(make_testbed):
     push = testbed.pushes(bundle, ADMIN_PATCH)
     assert testbed.run(9000, lambda: next(push))
     assert testbed.run(1000, lambda: testbed.done)
-    assert testbed.done[0] == (1, "to take patch %d" % number_of(bundle))
+    assert testbed.done[0] == (1, "to apply patch %d" % number_of(bundle))
     assert testbed[1].identity.numbers.get(nvs.PATCH) == number_of(bundle)
 
 

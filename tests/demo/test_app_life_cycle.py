@@ -140,7 +140,7 @@ async def main(cluster):
 @pytest.mark.parametrize(
     "handler, report, starts",
     [
-        ("pass", "could not be stopped: it is left out until the next start", 2),
+        ("pass", "could not be stopped: it is disabled until the next boot", 2),
         ("await asyncio.sleep(0.1)", "blocked this node for a second and was stopped", 1),
     ],
 )
@@ -173,7 +173,7 @@ def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(sourc
     world, output = runs(source, 3)
     world.run(5000)
     assert boots(world) == [3, 3, 3]
-    assert ["app.py is left out" in report.error for report in reports(world)] == 3 * [True]
+    assert ["app.py is disabled" in report.error for report in reports(world)] == 3 * [True]
     push(world, "idle", IDLE)
     world.run(5000)
     assert texts(output).count("idle") == 3 and boots(world) == [3, 3, 3]

@@ -73,9 +73,9 @@ def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what)
     world, output = runs(source)
     world.run(500)
     assert output[0][1].startswith("app.py " + what)
-    assert output[1:] == [(1, "app.py is started again in 1 s")]
+    assert output[1:] == [(1, "app.py restarts in 1 s")]
     world.run(1000)
-    assert output[2:] == [output[0], (1, "app.py is started again in 2 s")]
+    assert output[2:] == [output[0], (1, "app.py restarts in 2 s")]
     world.run(1000)
     assert len(output) == 4, "the restart delay grows"
 
@@ -105,7 +105,7 @@ async def main(cluster):
     raise ValueError
 """)
     world.run(500)
-    assert output == [(1, "app.py line 12: ValueError: "), (1, "app.py is started again in 1 s")]
+    assert output == [(1, "app.py line 12: ValueError: "), (1, "app.py restarts in 1 s")]
 
 
 def test_an_app_may_catch_the_errors_of_its_tasks():

@@ -55,7 +55,7 @@ def test_radio_that_cannot_send_is_detected_immediately():
     check = RadioCheck(radio)
     assert check.failure(1000) is None
     radio.is_silent = True
-    assert "sends nothing" in check.failure(1010, may_be_alone=True)
+    assert "stopped sending" in check.failure(1010, may_be_alone=True)
 
 
 def test_node_that_stops_receiving_restarts_once():
@@ -68,7 +68,7 @@ def test_node_that_stops_receiving_restarts_once():
     radio.received = 1200
     assert check.failure(200_000) is None and check.failure(259_999) is None
     assert check.failure(260_000, may_be_alone=True) is None
-    assert "heard nobody" in check.failure(260_000)
+    assert "received nothing" in check.failure(260_000)
     radio.received += 1
     assert check.failure(260_010) is None
 

@@ -41,7 +41,7 @@ def test_app_that_never_becomes_stable_is_detected(monkeypatch):
 
 @pytest.mark.slow
 def test_gateway_that_never_retries_is_detected_reproducibly(monkeypatch):
-    monkeypatch.setattr(gateway, "_AGAIN_MS", NEVER_MS)
+    monkeypatch.setattr(gateway, "_RETRY_MS", NEVER_MS)
     first = app_runs.run(FIRST_SEED)
     assert "a change from the broker" in first["violation"]["facts"]
     assert app_runs.run(FIRST_SEED, first["nodes"])["hash"] == first["hash"]

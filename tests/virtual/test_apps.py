@@ -183,7 +183,7 @@ def test_app_that_raises_is_restarted():
     """The traceback names files and lines, including those of the firmware."""
     with ClusterWithApp("async def main(cluster):\n    await cluster.set(-1, 1)\n") as running:
         for node in running.cluster.nodes:
-            console = running.wait_for(node, "started again in 2 s")
+            console = running.wait_for(node, "restarts in 2 s")
             assert 'File "app.py", line 2, in main' in console
             assert "app.py line 2: ValueError: a key is an integer of 0 to 65535" in console
         assert re.search(r'File "raftnow/firmware/cluster.py", line \d+, in set', console)
@@ -218,7 +218,7 @@ async def main(cluster):
         print("ENDS")
 """
     with ClusterWithApp(source % begins) as running:
-        console = running.wait_for(1, "started again in 2 s")
+        console = running.wait_for(1, "restarts in 2 s")
         assert "app.py line 5: ValueError: dark" in console and console.count("ENDS") == 2
 
 
@@ -250,7 +250,7 @@ async def main(cluster):
         print("ENDS main")
 """
     with ClusterWithApp(source) as running:
-        console = running.wait_for(1, "started again in 4 s")
+        console = running.wait_for(1, "restarts in 4 s")
         printed = re.findall("ENDS (.*)", console)
         assert sorted(printed) == sorted(3 * ["main", "waiter", "writer"]), printed
         runs = re.findall("GOES ON (.*)", console)
@@ -284,7 +284,7 @@ async def main(cluster):
     raise ValueError("lost")
 """
     with ClusterWithApp(source) as running:
-        running.wait_for(1, "started again in 2 s")
+        running.wait_for(1, "restarts in 2 s")
         with running.link() as link:
             assert link.read(1, 10, STALE, WEAR).values  # this imports a module
         assert running.boots()[0] == 1
@@ -298,9 +298,9 @@ async def main(cluster):
     [
         ("async def main(cluster:\n", "SyntaxError"),
         # It crashes the board, which then runs without the app instead of entering safe mode.
-        ("import machine\nmachine.reset()\n", "app.py is left out until the next start"),
+        ("import machine\nmachine.reset()\n", "app.py is disabled until the next boot"),
         # It switches off the radio, so the node restarts itself.
-        ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is left out until the next"),
+        ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is disabled until the next"),
     ],
 )
 def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
@@ -320,7 +320,7 @@ except OSError:
     machine.reset()
 """
     with VirtualCluster("full-nvs", nodes=1, app=source) as running:
-        running.boards.wait_for("node1", "app.py is left out until the next start", 15)
+        running.boards.wait_for("node1", "app.py is disabled until the next boot", 15)
 
 
 def test_an_app_that_blocks_for_a_moment_gets_a_warning():
@@ -334,7 +334,7 @@ async def main(cluster):
     with ClusterWithApp(source) as running:
         running.leader()
         found = running.wait_for(1, "use await")
-        held_ms = int(re.search(r"app.py held this node for (\d+) ms", found).group(1))
+        held_ms = int(re.search(r"app.py blocked this node for (\d+) ms", found).group(1))
         assert held_ms >= 400
         running.commits(2, 2, 34)
 
@@ -437,7 +437,7 @@ def test_app_that_leaks_the_memory_of_wifi_is_disabled():
     with ClusterWithApp(HOARDS) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
         link.set(leader, 0, leader, WAIT_S)
-        running.wait_for(leader, "it is left out until the next start")
+        running.wait_for(leader, "it is disabled until the next boot")
         eventually(lambda: running.boots()[leader - 1] == 2)
         running.commits(leader, 1, 5)
         assert running.boots()[leader - 1] == 2
@@ -470,7 +470,7 @@ def test_app_connected_to_a_router_pins_its_node_to_that_channel():
         link.set(None, 0, 1, WAIT_S)
         running.wait_for(1, "JOINED")
         link.admin_request(ADMIN_MOVE, 6, WAIT_S)
-        expected = "Wi-Fi is on channel 1: it misses the cluster on channel 6"
+        expected = "Wi-Fi is on channel 1: it cannot reach the cluster on channel 6"
         running.wait_for(1, expected)
         assert link.set(None, 0, 2, WAIT_S).state == "committed"
         running.commits(1, 0, 3)  # the node is back as soon as the app disconnects

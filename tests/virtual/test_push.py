@@ -157,7 +157,7 @@ def test_no_app_disables_a_node_permanently(site):
         code, output = site.push(
             "import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST
         )
-        assert code == 1 and "crashed again" in output, output
+        assert code == 1 and "crashed repeatedly" in output, output
     with Link.to(site.cluster) as link:
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))

@@ -128,7 +128,7 @@ def test_node_with_a_stalled_transmitter_restarts():
             assert link.wait_leader(WAIT_S)
         demo.boards.kill(board)
         log = demo.boards.read_file(board, "/crash.log")
-        assert b"restarts: its radio sends nothing" in log
+        assert b"restarts: its radio has stopped sending" in log
 
 
 @contextmanager

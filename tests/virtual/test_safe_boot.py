@@ -151,8 +151,8 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     [
         (b"\xff\xff", ""),
         ("[" * 9999, ""),
-        ('{"role": "king"}', "role is "),
-        ({"channel": 77}, "channel is an integer of 1 to 13, not 77"),
+        ('{"role": "king"}', "role must be "),
+        ({"channel": 77}, "channel must be an integer from 1 to 13, not 77"),
         ({"led": 36}, "led is 36: pin can only be input"),
     ],
 )
@@ -351,7 +351,7 @@ async def main(cluster):
 """
     add(boards, files={"/app.py": app})
     boards.start("board")
-    boards.wait_for("board", "started again in 2 s")
+    boards.wait_for("board", "restarts in 2 s")
 
 
 def test_app_that_exits_does_not_stop_the_node(boards):
