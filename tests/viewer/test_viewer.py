@@ -281,7 +281,7 @@ def test_frame_loss_in_the_demo_is_blamed_on_a_busy_host():
 def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
     cluster.network.is_down = True
-    qtbot.waitUntil(lambda: "Nothing heard from the collector" in window.error_banner.label.text())
+    qtbot.waitUntil(lambda: "No answer from the collector" in window.error_banner.label.text())
     cluster.network.is_down = False
     qtbot.waitUntil(window.error_banner.isHidden)
     assert any(e.text == "the collector is online again" for e in window.model.events)
