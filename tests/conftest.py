@@ -25,8 +25,9 @@ pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt
 
 def pytest_collection_modifyitems(items):
     """Run all tests of a file in one process, since they may share expensive fixtures."""
-    # Tests with virtual boards take longest, so they begin first.
+    # The longest files start first, so that no worker is left running alone at the end.
     items.sort(key=lambda item: item.path.parent.name not in ("boards", "virtual"))
+    items.sort(key=lambda item: item.path.stem != "test_install")
     for item in items:
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
