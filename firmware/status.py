@@ -2,7 +2,7 @@
 
 from raftnow.firmware.replica import Replica
 from raftnow.raft.message import EVERYONE, STATUS
-from raftnow.raft.wire import FREE_IN_STATUS
+from raftnow.raft.wire import STATUS_DATA_MAX
 
 
 class Status:
@@ -63,4 +63,4 @@ class Status:
         status.part = part
         status.total = len(data)
         status.offset = min(offset, len(data))
-        status.data = data[status.offset : status.offset + FREE_IN_STATUS]
+        status.data = data[status.offset : status.offset + STATUS_DATA_MAX]

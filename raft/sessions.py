@@ -209,7 +209,7 @@ class Sessions:
         session = self._find(number)
         return (NO_SESSION, 0) if session is None else session.result(sequence)
 
-    def of_client(self, client: bytes) -> int:
+    def session_of(self, client: bytes) -> int:
         """Return the id of the open session of `client` (see `client_name`), or 0 if none."""
         for session in self._open:
             if session.client == client:

@@ -176,7 +176,7 @@ class _Node(LiveNode):
 
     def _on_attempt(self, _) -> None:
         self._has_connected = False
-        self.world.note("gateway_retry", self._gateway._again_ms)
+        self.world.note("gateway_retry", self._gateway._retry_at_ms)
 
     def _on_connect(self, stream, *address) -> None:
         world = self.world

@@ -7,7 +7,7 @@ The number is derived from the SHA-256 of the bundle of modules that `raftnow ap
 Simulated nodes get source files instead. Chunks are stored in their order of arrival, so that none
 is buffered in memory or written twice:
 
-    chunks, FREE_IN_APP_CHUNK bytes each | position of each chunk, u8 each | size of the app u16
+    chunks, APP_CHUNK_MAX bytes each | position of each chunk, u8 each | size of the app u16
 
 `files` is always a firmware.storage.files.Files, or a simulated one.
 """
@@ -21,7 +21,7 @@ from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import APP_CHUNK, COUNTER_LIMIT, const
 from raftnow.raft.wire import BODY_SIZES, FRAME_MAX, HEADER_SIZE, TAG_SIZE
 
-FREE_IN_APP_CHUNK = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[APP_CHUNK]
+APP_CHUNK_MAX = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 _FILES = "program."  # file name prefix, followed by the number
@@ -39,7 +39,7 @@ def number_of(digest):
 
 def count_chunks(total):
     """Return the number of chunks in an app of `total` bytes."""
-    return (total + FREE_IN_APP_CHUNK - 1) // FREE_IN_APP_CHUNK
+    return (total + APP_CHUNK_MAX - 1) // APP_CHUNK_MAX
 
 
 def numbers(files):
@@ -71,7 +71,7 @@ def _check(files, name, number):
     try:
         app = AppFile(files, name)
         digest = sha256()
-        for at in range(0, app.total, FREE_IN_APP_CHUNK):
+        for at in range(0, app.total, APP_CHUNK_MAX):
             digest.update(app.read(at))
             yield None
         app.close()
@@ -100,7 +100,7 @@ class Download:
 
     def wanted(self):
         """Return the offset of the first missing chunk."""
-        return bytes(self._slots).find(bytes([_MISSING])) * FREE_IN_APP_CHUNK
+        return bytes(self._slots).find(bytes([_MISSING])) * APP_CHUNK_MAX
 
     def missing(self):
         """Return a bitmap in which the bits of missing chunks are set."""
@@ -110,9 +110,9 @@ class Download:
                 bits[number // 8] |= 1 << number % 8
         return bytes(bits)
 
-    def lacks(self, offset):
+    def needs_chunk(self, offset):
         """Return True if the chunk at `offset` is missing."""
-        number = offset // FREE_IN_APP_CHUNK
+        number = offset // APP_CHUNK_MAX
         return number < len(self._slots) and self._slots[number] == _MISSING
 
     def take(self, offset, data):
@@ -124,14 +124,14 @@ class Download:
         Raises:
             OSError: The flash is full.
         """
-        size = min(FREE_IN_APP_CHUNK, self._total - offset)
-        if size <= 0 or len(data) != size or offset % FREE_IN_APP_CHUNK or not self.lacks(offset):
+        size = min(APP_CHUNK_MAX, self._total - offset)
+        if size <= 0 or len(data) != size or offset % APP_CHUNK_MAX or not self.needs_chunk(offset):
             return False
         self._write(data)
-        self._slots[offset // FREE_IN_APP_CHUNK] = self._count
+        self._slots[offset // APP_CHUNK_MAX] = self._count
         self._count += 1
         if self._count < len(self._slots):
-            self._write(bytes(FREE_IN_APP_CHUNK - size))
+            self._write(bytes(APP_CHUNK_MAX - size))
             return False
         self._write(self._slots)
         self._write(self._total.to_bytes(2, "little"))
@@ -161,7 +161,7 @@ class Download:
             except OSError as error:
                 if error.errno != FULL:
                     raise
-                self._files.give_reserve()
+                self._files.release_reserve()
                 self._uses_reserve = True
 
     def close(self):
@@ -191,9 +191,9 @@ class AppFile:
 
     def read(self, at):
         """Return the bytes from offset `at` to the end of its chunk."""
-        start = at % FREE_IN_APP_CHUNK
-        self._file.seek(self._slots[at // FREE_IN_APP_CHUNK] * FREE_IN_APP_CHUNK + start)
-        return self._file.read(min(FREE_IN_APP_CHUNK - start, self.total - at))
+        start = at % APP_CHUNK_MAX
+        self._file.seek(self._slots[at // APP_CHUNK_MAX] * APP_CHUNK_MAX + start)
+        return self._file.read(min(APP_CHUNK_MAX - start, self.total - at))
 
     def close(self):
         self._file.close()
@@ -285,4 +285,4 @@ class _Module(io.IOBase):
         return count
 
     def ioctl(self, request, argument):
-        return FREE_IN_APP_CHUNK if request == _GET_BUFFER_SIZE else 0
+        return APP_CHUNK_MAX if request == _GET_BUFFER_SIZE else 0

@@ -13,7 +13,7 @@ import time
 import machine
 
 from raftnow.firmware.apps import stopper
-from raftnow.firmware.apps.runner import GREEDY, POWER_FUNCTIONS, Platform, Run, Runner
+from raftnow.firmware.apps.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Platform, Run, Runner
 from raftnow.firmware.health import supervisor
 from raftnow.raft.message import const
 
@@ -75,7 +75,7 @@ class BoardPlatform(Platform):
                     if not (watch.is_running or watch.is_interrupting):
                         raise  # an error in the node, or the user's Ctrl-C
                     run.fail(error, self.classify(error))
-                    watch.ends()
+                    watch.end_slice()
                     main_task.close()
         finally:
             watch.close()
@@ -86,15 +86,17 @@ class BoardPlatform(Platform):
         warning = SlowWarning(self._runner.file)
         while True:
             _chdir_root()
-            if run.violation != GREEDY:  # sending needs the memory that the app still holds
+            if (
+                run.violation != MEMORY_EXCEEDED
+            ):  # sending needs the memory that the app still holds
                 self._node.step()
             if not self._runner.supervise():
                 return
             began_ms = time.ticks_ms()
-            watch.begins()
-            run.cluster.call_back()
+            watch.begin_slice()
+            run.cluster.run_callbacks()
             await asyncio.sleep_ms(0)
-            violation = watch.ends()
+            violation = watch.end_slice()
             if violation is None:
                 warning.check(began_ms)
             else:
@@ -131,9 +133,9 @@ class BoardPlatform(Platform):
         return _create_task(coroutine)
 
     def import_module(self, name: str):
-        self._stopper.begins(is_loading=True)
+        self._stopper.begin_slice(is_loading=True)
         module = __import__(name)
-        self._stopper.begins()
+        self._stopper.begin_slice()
         return module
 
     def classify(self, error: BaseException) -> str | None:

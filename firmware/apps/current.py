@@ -20,7 +20,7 @@ from raftnow.firmware.storage import nvs
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
-from raftnow.raft.wire import FREE_IN_STATUS
+from raftnow.raft.wire import STATUS_DATA_MAX
 
 # Header of an app status. Four app numbers: this node's, the cluster's, the previous one, and the
 # one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
@@ -145,7 +145,7 @@ class AppManager:
 
         The error is broadcast now, and included in the answer to later polls.
         """
-        self._error = text.replace("\n", " ").encode()[:FREE_IN_STATUS]
+        self._error = text.replace("\n", " ").encode()[:STATUS_DATA_MAX]
         now_ms = self._replica.now_ms()
         self._status.announce(admin.APP_STATUS, self.status(now_ms), now_ms)
 
@@ -166,10 +166,10 @@ class AppManager:
         text = self._error
         if self.rollback_error:
             # The newer app's error has priority. The other keeps enough for its file and line.
-            free = max(0, FREE_IN_STATUS - len(head) - 1)
+            free = max(0, STATUS_DATA_MAX - len(head) - 1)
             text = text[: max(free // 4, free - len(self.rollback_error))]
             text += b"\n" + self.rollback_error
-        return (head + text)[:FREE_IN_STATUS]
+        return (head + text)[:STATUS_DATA_MAX]
 
     def mark_stable(self):
         """Record that the app has run for a minute without failing, which rules out a rollback."""

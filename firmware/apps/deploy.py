@@ -111,7 +111,7 @@ class Deployment:
                 if is_short:
                     raise OSError("not enough free flash")
                 self._download = app_files.Download(self._files, number, message.total)
-            if self._download.lacks(message.offset):  # a duplicate may be a replay
+            if self._download.needs_chunk(message.offset):  # a duplicate may be a replay
                 self._tries = 0
                 # Add jitter, so that nodes that lack the same chunk do not all request it at once.
                 self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)

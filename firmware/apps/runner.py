@@ -12,7 +12,7 @@ This module neither uses hardware nor drives the event loop. A `Platform` does b
     while not runner.is_replaced():
         if runner.start_if_due():
             while runner.supervise():
-                ...  # runner.run.cluster.call_back(), one time slice of the app, one node step
+                ...  # runner.run.cluster.run_callbacks(), one time slice of the app, one node step
             runner.finish()
 """
 
@@ -24,12 +24,12 @@ from raftnow.raft.message import const
 
 # The violations for which a platform stops an app.
 BLOCKED = "blocked this node for a second"
-GREEDY = "took the memory that Wi-Fi needs"
+MEMORY_EXCEEDED = "took the memory that Wi-Fi needs"
 INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "lightsleep", "sleep", "bootloader")
 
-_ADVICE = {BLOCKED: "use await asyncio.sleep", GREEDY: "it may use 40 KB"}
+_ADVICE = {BLOCKED: "use await asyncio.sleep", MEMORY_EXCEEDED: "it may use 40 KB"}
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
 _BACKOFF_MAX_MS = const(60_000)
 _STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
@@ -114,7 +114,7 @@ class Run:
     Attributes:
         cluster: The argument for the app's `main`.
         error: The first exception that terminated the app, or None.
-        violation: BLOCKED or GREEDY if the platform raised that exception, otherwise None.
+        violation: BLOCKED or MEMORY_EXCEEDED if the platform raised that exception, otherwise None.
     """
 
     def __init__(self, replica, platform: Platform):
@@ -181,7 +181,7 @@ class Run:
         """
         if self._deadline_ms is None:
             # The node cannot send until a greedy app has freed its memory.
-            self._deadline_ms = now_ms + (0 if self.violation == GREEDY else _GRACE_MS)
+            self._deadline_ms = now_ms + (0 if self.violation == MEMORY_EXCEEDED else _GRACE_MS)
             self._cancel()
         elif now_ms >= self._deadline_ms:
             self._forced_turns += 1
@@ -294,7 +294,7 @@ class Runner:
         is_reclaimed = self.run.close()
         self.run = self._start_ms = None
         if not is_reclaimed:
-            self.restart_without_app(GREEDY)
+            self.restart_without_app(MEMORY_EXCEEDED)
         elif isinstance(error, SystemExit):
             self._platform.say("%s has ended" % self.file)
         elif isinstance(error, _SleepRequest):

@@ -12,7 +12,7 @@ import time
 import esp32
 import machine
 
-from raftnow.firmware.apps.runner import BLOCKED, GREEDY, INTERRUPTS_MAX
+from raftnow.firmware.apps.runner import BLOCKED, INTERRUPTS_MAX, MEMORY_EXCEEDED
 from raftnow.raft.message import const
 
 _CHECK_MS = const(100)
@@ -72,7 +72,9 @@ class Stopper:
     """A watchdog for one app. It calls `give_up(violation)` if the app cannot be stopped."""
 
     def __init__(self, give_up):
-        self._why = None  # BLOCKED or GREEDY, from a violation until the end of that time slice
+        self._why = (
+            None  # BLOCKED or MEMORY_EXCEEDED, from a violation until the end of that time slice
+        )
         self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
         self._interrupts = 0  # in this time slice
         self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
@@ -89,10 +91,10 @@ class Stopper:
 
     @property
     def is_running(self):
-        """True during the app's time slice, between `begins` and `ends`."""
+        """True during the app's time slice, between `begin_slice` and `end_slice`."""
         return self._due_ms is not None
 
-    def begins(self, is_loading=False):
+    def begin_slice(self, is_loading=False):
         """Begin a time slice of the app. `is_loading` allows more time, for an import."""
         self._began_ms = time.ticks_ms()
         allowed_ms = _LOADING_MS if is_loading else _BLOCKED_MS
@@ -107,8 +109,9 @@ class Stopper:
         self.is_interrupting = False
         return self._why or self._earlier_why
 
-    def ends(self) -> str | None:
-        """End the app's time slice. Return BLOCKED or GREEDY if it must be stopped, else None.
+    def end_slice(self) -> str | None:
+        """End the app's time slice. Return BLOCKED or MEMORY_EXCEEDED if it must be stopped, else
+        None.
 
         The stopper keeps watching, because the app's `finally` blocks may block too.
         """
@@ -133,7 +136,7 @@ class Stopper:
         if self._why is None:
             self._check_memory()
         if self._due_ms is None:
-            if self._why is not None:  # `ends` will stop it, once the node lets it run again
+            if self._why is not None:  # `end_slice` will stop it, once the node lets it run again
                 self._waits += 1
                 if self._waits > _WAITS_MAX:
                     self._give_up(self._why)
@@ -145,14 +148,14 @@ class Stopper:
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
             self._give_up(self._why)
-        self.begins()
+        self.begin_slice()
         self.is_interrupting = True
         send_ctrl_c()
 
     def _check_memory(self):
         # Memory is freed only after the app terminates, so an app being stopped may still hold it.
         if self._earlier_why is None and is_wifi_short():
-            self._why = GREEDY
+            self._why = MEMORY_EXCEEDED
 
 
 def is_wifi_short():

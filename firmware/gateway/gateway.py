@@ -33,8 +33,8 @@ FAR_CHANNEL = const(2)  # the router's channel
 NO_BROKER = const(3)
 REJECTED = const(4)  # rejected by the broker: the MQTT reason code
 FAILED = const(5)  # an unexpected error
-TRIES = const(6)
-NEEDED = const(7)  # the scan for the router was aborted, because the quorum needs this node
+CONNECTING = const(6)  # no gateway is active yet
+SCAN_ABORTED = const(7)  # the scan for the router was aborted, because the quorum needs this node
 
 _STATUS = "<BBI"
 # Appointment numbers wrap here, so that an appointment fits in 30 bits.
@@ -154,7 +154,7 @@ class Gateway:
         self._due_ms = 0
         # State while this node is appointed.
         self._task = None  # the generator `_run`
-        self._again_ms = 0  # when to retry after a failure
+        self._retry_at_ms = 0  # when to retry after a failure
         self._since_ms = None  # when it became active
         self._own_report = None  # its report to the leader: kind | number << 8
         self._report_due_ms = 0  # when to resend that report
@@ -165,7 +165,7 @@ class Gateway:
         self._last_contact_ms = 0  # when that node was last reachable
         self._reported_ms = 0  # when it last reported
         self._last_report = None  # its last report
-        self._last = TRIES  # the last report from any node
+        self._last = CONNECTING  # the last report from any node
         self._tries = 0  # appointments since a gateway was last active
 
     def poll(self, now_ms):
@@ -185,8 +185,8 @@ class Gateway:
         if self._task is None:
             if not self.is_appointed():
                 self._own_report = None
-                self._again_ms = 0
-            elif now_ms >= self._again_ms:
+                self._retry_at_ms = 0
+            elif now_ms >= self._retry_at_ms:
                 self._task = self._run()
         if self._own_report is not None and now_ms >= self._report_due_ms:
             self._send_report(raft, now_ms)
@@ -205,7 +205,7 @@ class Gateway:
             self._last_contact_ms = self._reported_ms = now_ms
             self._appointed_ms = now_ms - _JOIN_MS
             self._tries = 0
-            self._last = TRIES
+            self._last = CONNECTING
         members = raft.configuration.voters + raft.configuration.learners
         reachable = sorted([peer & 0xFF for peer in members if raft.is_recently_active(peer)])
         if appointee in reachable or appointee == raft.id:
@@ -228,7 +228,7 @@ class Gateway:
         self._appointee, self._appointed_ms, self._last_report = chosen, now_ms, None
         self._tries += 1
         if self._last & 0xFF == ACTIVE:
-            self._last = TRIES
+            self._last = CONNECTING
 
     def _is_appointee_healthy(self, now_ms):
         """Return True if the appointee is active, or if another node would do no better."""
@@ -295,11 +295,11 @@ class Gateway:
             self._own_report = None
         except GatewayError as failure:
             self._set_report(*failure.args)
-            self._again_ms = now_ms + _RETRY_MS
+            self._retry_at_ms = now_ms + _RETRY_MS
         except Exception as error:  # the broker may send anything, and must not stop the node
             print("raftnow: MQTT gateway:", repr(error))
             self._set_report(FAILED)
-            self._again_ms = now_ms + _RETRY_MS
+            self._retry_at_ms = now_ms + _RETRY_MS
         self._task = None
 
     def _run(self):
@@ -348,7 +348,7 @@ class Gateway:
             if channel == channels.home:
                 return
             router.leave(channels.home)
-            channels.call(channel, self._replica.now_ms())
+            channels.request_move(channel, self._replica.now_ms())
             yield from self._wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
         raise GatewayError(FAR_CHANNEL, channel)
 
@@ -360,7 +360,7 @@ class Gateway:
         # If the quorum needs us, this read needs our ack, which resets the leader's quorum timer.
         yield from self._catch_up()
         if not self.is_appointed() or raft.role == codes.LEADER and raft.configuration.majority > 1:
-            raise GatewayError(TRIES)
+            raise GatewayError(CONNECTING)
         began_ms = replica.now_ms()
         # Leave time for one heartbeat to reach us, and for our ack to reach the leader.
         deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
@@ -368,7 +368,7 @@ class Gateway:
         while not router.is_connected():
             now_ms = replica.now_ms()
             if is_needed and now_ms - max(began_ms, raft.leader_contact_ms) >= deaf_max_ms:
-                raise GatewayError(NEEDED)
+                raise GatewayError(SCAN_ABORTED)
             if now_ms - began_ms >= _ROUTER_MS:
                 raise GatewayError(NO_ROUTER, router.failure_reason())
             yield

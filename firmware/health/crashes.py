@@ -34,12 +34,12 @@ class Crashes:
         """Return how often the firmware has started on this board."""
         return self.get("starts")
 
-    def began(self):
+    def record_start(self):
         """Record that the firmware is starting."""
         self._can_count = self.set("starts", (self.starts() + 1) & 0x3FFFFFFF)
         self.set("running", 1)
 
-    def ended(self):
+    def record_clean_stop(self):
         """Record that the firmware has stopped without a crash."""
         self.set("running", 0)
 
@@ -70,7 +70,7 @@ class Crashes:
         if cause == _RESET:
             self.crashed()
             return "the chip was reset, or has panicked"
-        self.ended()
+        self.record_clean_stop()
         return None
 
     def consecutive(self):

@@ -62,7 +62,7 @@ def run(start):
         start: Initialises the board. It returns (run, None), where `run()` never returns, or (None,
             reason) if the board must stay at the REPL.
     """
-    get_crashes().began()
+    get_crashes().record_start()
     try:
         patch = get_crashes().get(nvs.PATCH)
         if patch > 0:
@@ -82,7 +82,7 @@ def run(start):
         why = "stopped from the keyboard after a crash"
     # A host that wants the REPL may send Ctrl-C twice: ignore the second one.
     micropython.kbd_intr(-1)
-    get_crashes().ended()
+    get_crashes().record_clean_stop()
     _leave_watchdog(_DAY_MS)
     _say(why)
     micropython.kbd_intr(3)
@@ -101,7 +101,7 @@ def restart(why, is_crash=False):
     if is_crash:
         get_crashes().crashed()
     else:
-        get_crashes().ended()
+        get_crashes().record_clean_stop()
     machine.reset()
 
 

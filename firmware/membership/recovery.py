@@ -78,7 +78,7 @@ class LaterGenerations:
             self._probe = Probe(self._codec, self._radio, self._chip)
         answer = self._probe.on_frame(cluster, length, self._raft, now_ms)
         if answer == _ASKED and self._channels is not None:
-            self._channels.stay(now_ms)
+            self._channels.extend_visit(now_ms)
         if answer == _HAS_LEADER:
             self._journal.generation += 1 + self._hashes.index(cluster)
             self._journal.reset(self._codec.src, 0, self._chip)

@@ -224,7 +224,7 @@ class Channels:
             if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits:
                 self._discover(now_ms)  # verifies the sender
 
-    def answered(self, now_ms):
+    def postpone_scan(self, now_ms):
         """Postpone scanning, because other nodes of the cluster respond on this channel.
 
         A node without an identity has no leader, but would miss those responses if it scanned.
@@ -232,7 +232,7 @@ class Channels:
         if not self._visits:
             self._leader_seen_ms = now_ms
 
-    def stay(self, now_ms):
+    def extend_visit(self, now_ms):
         """Extend this visit once, to await a later generation (firmware.membership.recovery)."""
         if self._visits and self._extended != self._scan_position:
             self._extended = self._scan_position
@@ -256,7 +256,7 @@ class Channels:
                 if not self._visits:
                     self._due_ms = min(self._due_ms, now_ms + _MISSED_MS)
             else:
-                self.call(channel, now_ms)
+                self.request_move(channel, now_ms)
                 if self._visits:
                     self._visits = 1
                     self._due_ms = now_ms
@@ -266,7 +266,7 @@ class Channels:
             if channel != self.home:
                 self._change_home(channel, now_ms)
 
-    def call(self, channel, now_ms):
+    def request_move(self, channel, now_ms):
         """Ask the leader to move the cluster to `channel`, that of a collector or a router."""
         self._requested_channel = channel
         self._report_until_ms = now_ms + _REPORT_MS

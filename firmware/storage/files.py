@@ -44,7 +44,7 @@ class Files:
                     return
                 yield None
 
-    def give_reserve(self):
+    def release_reserve(self):
         """Release one block of the reserve. Raises OSError if the reserve is empty."""
         for name in os.listdir():
             if name.startswith(_RESERVE):

@@ -8,7 +8,7 @@ from struct import calcsize, unpack_from
 from typing import TYPE_CHECKING
 
 from raftnow.firmware.admin import APP_STATUS
-from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK, count_chunks
+from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, count_chunks
 from raftnow.firmware.apps.current import HEAD
 from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.radio.airtime import FAR, airtime_us
@@ -79,9 +79,7 @@ class AppStatus:
             raise ValueError("the app status is too short")
         runs, shall_run, before, coming, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
-        missing = frozenset(
-            FREE_IN_APP_CHUNK * n for n in range(bits.bit_length()) if bits >> n & 1
-        )
+        missing = frozenset(APP_CHUNK_MAX * n for n in range(bits.bit_length()) if bits >> n & 1)
         module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = module and module + ".py"

@@ -21,7 +21,7 @@ from raftnow.collector import protocol
 from raftnow.firmware import faults
 from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
-from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
+from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
@@ -257,7 +257,7 @@ class Client:
         message.digest = app
         message.total = len(bundle)
         message.offset = offset
-        message.data = bundle[offset : offset + FREE_IN_APP_CHUNK]
+        message.data = bundle[offset : offset + APP_CHUNK_MAX]
         return self._send(message, now_ms)
 
     def fault(

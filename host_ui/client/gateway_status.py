@@ -4,13 +4,13 @@ from datetime import timedelta
 
 from raftnow.firmware.gateway.gateway import (
     ACTIVE,
+    CONNECTING,
     FAILED,
     FAR_CHANNEL,
-    NEEDED,
     NO_BROKER,
     NO_ROUTER,
     REJECTED,
-    TRIES,
+    SCAN_ABORTED,
 )
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 
@@ -44,7 +44,7 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
             "no node finds the Wi-Fi %(wifi)s" % details,
             "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?",
         ),
-        NEEDED: (
+        SCAN_ABORTED: (
             "node %d did not find the Wi-Fi %s at once, and the majority cannot spare it for longer"
             % (active, details["wifi"]),
             "switch on the missing nodes, and check that the router is on, on channel %d" % channel,
@@ -62,7 +62,7 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
             "the log of the broker says why",
         ),
         FAILED: ("node %d cannot be the gateway" % active, "'raftnow logs' says why: report it"),
-        TRIES: ("there is no active gateway yet", "wait a moment"),
+        CONNECTING: ("there is no active gateway yet", "wait a moment"),
     }
     what = known.get(kind, known[FAILED])
     if kind == NO_ROUTER and number in _PASSWORD:

@@ -9,7 +9,7 @@ from rich.console import Console
 from raftnow.firmware.radio.airtime import FAR, FARTHEST
 from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
-from raftnow.raft.wire import FREE_IN_SNAPSHOT
+from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.timing import SPINS
 from rigs.bench import benchmarks, layouts, report
@@ -121,7 +121,7 @@ def test_a_node_gets_each_chunk_of_a_snapshot_once():
         cluster.world.restart(node_id)
     cluster.settled()
     leader = cluster.world.nodes[cluster.world.leader()].raft
-    chunks = len(off) * -(-len(leader.snapshot.data) // FREE_IN_SNAPSHOT)
+    chunks = len(off) * -(-len(leader.snapshot.data) // SNAPSHOT_DATA_MAX)
     for kind in (SNAPSHOT, SNAPSHOT_ACK):  # one may collide with a heartbeat and be retransmitted
         assert chunks <= sum(said == kind for said, _ in kinds) <= chunks + 1
     assert sum(kind == APPEND and is_long for kind, is_long in kinds) <= 3 * len(off)

@@ -19,7 +19,7 @@ from tests.portable.network import make_message
 from tests.portable.testbed import SECRET, Testbed
 
 SIZE = 20_000
-CHUNKS_A_SECTOR = 4096 // app_files.FREE_IN_APP_CHUNK
+CHUNKS_A_SECTOR = 4096 // app_files.APP_CHUNK_MAX
 ERASE_MS = 60
 
 
@@ -117,7 +117,7 @@ def make_testbed(monkeypatch):
 
     def slow(incoming, offset, data):
         """Model the sector erase before a write, during which the node is blocked."""
-        if incoming.lacks(offset) and incoming._count % CHUNKS_A_SECTOR == 0:
+        if incoming.needs_chunk(offset) and incoming._count % CHUNKS_A_SECTOR == 0:
             number = next(b.number for b in made[-1].on() if b.files is incoming._files)
             made[-1].erased_ms[number] = made[-1].now_ms + ERASE_MS
         return take(incoming, offset, data)

@@ -36,7 +36,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.names import LAST_CLIENT_ID
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
-from raftnow.raft.wire import FRAME_MAX, FREE_IN_STATUS, TAG_SIZE, VERSION, Codec
+from raftnow.raft.wire import FRAME_MAX, STATUS_DATA_MAX, TAG_SIZE, VERSION, Codec
 from tests.portable.network import holding, make_message
 
 NAME = "test"
@@ -456,7 +456,7 @@ def test_frequently_changing_store_is_still_read_completely():
                 client.datagram(node.says(ACK, 1, applied_index=index, digest=digest), now_ms)
         poll = poll_in(client, now_ms)
         while poll is not None:
-            fields = poll.request, values, poll.offset, FREE_IN_STATUS
+            fields = poll.request, values, poll.offset, STATUS_DATA_MAX
             answer = nodes[poll.dst - 1].status(client.id, *fields, applied_index=index)
             client.datagram(answer, now_ms)
             poll = next((m for m in sent(client) if m.type == POLL), None)

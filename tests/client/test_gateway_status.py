@@ -4,13 +4,13 @@ import pytest
 
 from raftnow.firmware.gateway.gateway import (
     ACTIVE,
+    CONNECTING,
     FAILED,
     FAR_CHANNEL,
-    NEEDED,
     NO_BROKER,
     NO_ROUTER,
     REJECTED,
-    TRIES,
+    SCAN_ABORTED,
 )
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -34,14 +34,14 @@ def test_status_names_the_active_gateway_and_its_uptime():
         (NO_ROUTER, 201, "finds the Wi-Fi Home"),
         (NO_ROUTER, 202, "rejects the password of the Wi-Fi Home"),
         (NO_ROUTER, 5, "rejects the nodes: Wi-Fi's reason 5"),
-        (NEEDED, 0, "the majority cannot spare it"),
+        (SCAN_ABORTED, 0, "the majority cannot spare it"),
         (FAR_CHANNEL, 11, "on channel 11"),
         (NO_BROKER, 0, "10.0.0.5 does not answer"),
         (REJECTED, 0x87, "rejects the user 'me'"),
         (REJECTED, 0x8E, "another cluster with the same name"),
         (REJECTED, 0x97, "code 151"),
         (FAILED, 0, "node 3 cannot"),
-        (TRIES, 0, "yet"),
+        (CONNECTING, 0, "yet"),
         (99, 0, "node 3 cannot"),
     ],
 )

@@ -5,7 +5,7 @@ import gc
 import pytest
 
 from raftnow.firmware.admin import ADMIN_RUN
-from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
+from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
 from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
@@ -32,9 +32,9 @@ def push(world, name, source):
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
     apps = world.nodes[leader].driver.apps
-    for offset in range(0, len(app.bundle), FREE_IN_APP_CHUNK):
+    for offset in range(0, len(app.bundle), APP_CHUNK_MAX):
         chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
-        chunk["data"] = app.bundle[offset : offset + FREE_IN_APP_CHUNK]
+        chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
         world.touch(
             leader,
             lambda _, p=chunk: apps.deployment().on_app_chunk(

@@ -5,7 +5,7 @@ import sys
 from hashlib import sha256
 
 from raftnow.firmware.apps import app_files
-from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK
+from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.storage.files import Files
 from raftnow.tools.sim.rng import Rng
@@ -55,17 +55,14 @@ def arrive(bundle, rng):
     """Deliver all chunks in random order, with duplicates, and return the app's number."""
     number = number_of(bundle)
     download = app_files.Download(FILES, number, len(bundle))
-    offsets = list(range(0, len(bundle), FREE_IN_APP_CHUNK))
+    offsets = list(range(0, len(bundle), APP_CHUNK_MAX))
     while offsets:
         assert download.wanted() == min(offsets)
         assert not app_files.is_intact(FILES, number)
         offset = offsets[rng.below(len(offsets))]
-        assert (
-            download.missing()[offset // FREE_IN_APP_CHUNK // 8] >> offset // FREE_IN_APP_CHUNK % 8
-            & 1
-        )
+        assert download.missing()[offset // APP_CHUNK_MAX // 8] >> offset // APP_CHUNK_MAX % 8 & 1
         offsets.remove(offset)
-        data = bundle[offset : offset + FREE_IN_APP_CHUNK]
+        data = bundle[offset : offset + APP_CHUNK_MAX]
         assert download.take(offset, data) == (not offsets)
         assert not offsets or not download.take(offset, data)
     assert [found for found in download.check() if found is not None] == [True]
@@ -86,8 +83,8 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
             if folder.disk:
                 assert folder.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
             app = app_files.load(FILES, kept[-1])
-            assert b"".join([app.read(at) for at in range(0, _SIZE, FREE_IN_APP_CHUNK)]) == bundle
-            assert app.read(300) == bundle[300 : 2 * FREE_IN_APP_CHUNK]
+            assert b"".join([app.read(at) for at in range(0, _SIZE, APP_CHUNK_MAX)]) == bundle
+            assert app.read(300) == bundle[300 : 2 * APP_CHUNK_MAX]
             app.close()
         assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
         assert [app_files.is_intact(FILES, number) for number in kept[-4:]] == [
@@ -117,7 +114,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
     number = number_of(bundle)
     with AppFolder("apps"):
         download = app_files.Download(FILES, number, len(bundle))
-        download.take(0, bundle[:FREE_IN_APP_CHUNK])
+        download.take(0, bundle[:APP_CHUNK_MAX])
         download.close()
         assert not app_files.is_intact(FILES, number)
         arrive(bundle, Rng(3))
@@ -134,14 +131,14 @@ def test_an_incomplete_or_damaged_app_is_deleted():
 
 
 def test_invalid_chunk_is_ignored():
-    bundle = bundle_of(b"a", 2 * FREE_IN_APP_CHUNK)
+    bundle = bundle_of(b"a", 2 * APP_CHUNK_MAX)
     with AppFolder("apps"):
         download = app_files.Download(FILES, 1, len(bundle))
-        whole = bytes(FREE_IN_APP_CHUNK)
+        whole = bytes(APP_CHUNK_MAX)
         for offset, data in (
             (1, whole),
             (0, whole[1:]),
-            (2 * FREE_IN_APP_CHUNK, b""),
+            (2 * APP_CHUNK_MAX, b""),
             (9999, whole),
         ):
             assert not download.take(offset, data)
@@ -152,15 +149,15 @@ def test_invalid_chunk_is_ignored():
 
 def test_app_that_does_not_fit_leaves_no_file():
     """Try several amounts of free space, all too small."""
-    bundle = bundle_of(b"a", 40 * FREE_IN_APP_CHUNK)
+    bundle = bundle_of(b"a", 40 * APP_CHUNK_MAX)
     for free in range(0, 4 * _BLOCK, _BLOCK):
         with AppFolder("apps") as folder:
             if folder.disk:
                 fill(free)
             download = app_files.Download(FILES, number_of(bundle), len(bundle))
             try:
-                for offset in range(0, free + _BLOCK, FREE_IN_APP_CHUNK):
-                    download.take(offset, bundle[offset : offset + FREE_IN_APP_CHUNK])
+                for offset in range(0, free + _BLOCK, APP_CHUNK_MAX):
+                    download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
             except OSError:
                 pass
             download.close()
@@ -169,7 +166,7 @@ def test_app_that_does_not_fit_leaves_no_file():
 
 def test_download_succeeds_while_the_running_app_fills_the_flash():
     """The download uses the reserve. An aborted download releases it."""
-    bundle = bundle_of(b"a", 50 * FREE_IN_APP_CHUNK)
+    bundle = bundle_of(b"a", 50 * APP_CHUNK_MAX)
     with AppFolder("apps") as folder:
         for _ in FILES.keep_reserve():
             pass
@@ -177,9 +174,9 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
         assert kept_kb > len(bundle) // 1024 + SPARE_KB
         for stops_after in (30, 50):
             download = app_files.Download(FILES, number_of(bundle), len(bundle))
-            for offset in range(0, stops_after * FREE_IN_APP_CHUNK, FREE_IN_APP_CHUNK):
+            for offset in range(0, stops_after * APP_CHUNK_MAX, APP_CHUNK_MAX):
                 use_all_space(folder)
-                download.take(offset, bundle[offset : offset + FREE_IN_APP_CHUNK])
+                download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
             if stops_after < 50:
                 download.close()
                 assert FILES.reserve_kb() == kept_kb

@@ -79,9 +79,9 @@ def test_a_node_that_gets_answers_stays_on_its_channel():
     for _ in range(6):
         sent = node.run(1500)
         assert sent == [] and node.channel == 1
-        node.channels.answered(node.now)
+        node.channels.postpone_scan(node.now)
     node.visit()
-    node.channels.answered(node.now)  # on another channel, an answer does not count
+    node.channels.postpone_scan(node.now)  # on another channel, an answer does not count
     assert DISCOVER in [kind for kind, _, _ in node.run(100)]
 
 

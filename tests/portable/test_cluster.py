@@ -31,7 +31,7 @@ class Nodes:
             self.testbed.run(1)
             if self.testbed.now_ms % CALL_MS == 0:
                 for cluster in self.seen.values():
-                    cluster.call_back()
+                    cluster.run_callbacks()
 
     def isolate(self, *alone):
         """Cut all links of these nodes, and restore the others."""
@@ -224,5 +224,5 @@ def test_after_a_snapshot_only_changed_keys_are_reported():
     changes = []
     nodes[1].on_change(lambda key, value: changes.append((key, value)))
     state_machine.restore(holding([1, 9, 3, 4]).snapshot())
-    nodes[1].call_back()
+    nodes[1].run_callbacks()
     assert sorted(changes) == [(1, 9), (3, 4)]

@@ -16,7 +16,7 @@ from raftnow.raft.message import (
     Message,
     identity,
 )
-from raftnow.raft.wire import FREE_IN_APPEND
+from raftnow.raft.wire import APPEND_DATA_MAX
 from tests.portable.network import make_message, raises, with_leader
 
 
@@ -78,7 +78,7 @@ def test_a_removed_id_keeps_its_incarnation():
 def test_more_ids_than_fit_into_one_frame_are_rejected():
     members = [(node_id, 1, VOTER, 0) for node_id in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
-    assert entries.size_of(entry, 0) <= FREE_IN_APPEND
+    assert entries.size_of(entry, 0) <= APPEND_DATA_MAX
     network = with_leader()
     others = [(node_id, 1, REMOVED, 0) for node_id in range(4, MEMBERS_MAX + 1)]
     raft = network[1]

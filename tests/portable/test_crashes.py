@@ -21,7 +21,7 @@ def boot(numbers, cause):
     crash = node.count_unlogged(cause)
     stops = node.limit_reached()
     if not stops:
-        node.began()
+        node.record_start()
     return crash, stops
 
 
@@ -51,7 +51,7 @@ def test_power_cuts_and_manual_restarts_are_not_crashes():
     for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
         assert boot(numbers, cause) == (None, False)
     for _ in range(2 * CRASHES_MAX):
-        Crashes(numbers).ended()
+        Crashes(numbers).record_clean_stop()
         assert boot(numbers, RESET) == (None, False)
 
 
@@ -70,7 +70,7 @@ def test_if_nvs_is_full_nothing_is_counted():
     numbers = MemoryNumbers()
     numbers.set = lambda name, value: False
     for node in (Crashes(numbers), Crashes(None)):
-        node.began()
+        node.record_start()
         assert not node.crashed()
         assert node.count_unlogged(WATCHDOG) is None and not node.limit_reached()
 
@@ -84,7 +84,7 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
                 numbers.set = lambda name, value: False
             node = Crashes(numbers)
             node.count_unlogged(cause)
-            node.began()
+            node.record_start()
             assert node.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
 
 

@@ -111,7 +111,7 @@ def test_follower_log_is_bounded_in_bytes_and_entries():
     raft = full(log_bytes=1024)[1]
     assert raft.log.size == 2048
     raft = full(window=10)[1]
-    assert raft.log.last_index - raft.log.base_index == raft.settings.waiting_max
+    assert raft.log.last_index - raft.log.base_index == raft.settings.uncommitted_max
 
 
 def test_full_follower_accepts_entries_again_after_a_commit():

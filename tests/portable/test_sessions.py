@@ -79,8 +79,8 @@ def test_session_id_is_the_index_of_its_opening_entry():
     assert sessions.apply(17, OPEN_SESSION, ALICE) == COMMITTED
     assert sessions.apply(23, OPEN_SESSION, BOB) == COMMITTED
     assert sessions.ids() == [17, 23]
-    assert (sessions.of_client(ALICE), sessions.of_client(BOB)) == (17, 23)
-    assert sessions.of_client(client(1)) == 0 and not sessions.state_machine.applied
+    assert (sessions.session_of(ALICE), sessions.session_of(BOB)) == (17, 23)
+    assert sessions.session_of(client(1)) == 0 and not sessions.state_machine.applied
     # Each boot is a separate client, since its sequence numbers restart at 1.
     names = [client_name(*given) for given in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
     assert len(set(names)) == 4 and all(len(name) == CLIENT_SIZE for name in names)
@@ -186,7 +186,7 @@ def test_least_recently_used_session_is_evicted():
     sessions = full()
     apply_command(sessions, 100, 1, 1)
     assert sessions.apply(101, OPEN_SESSION, ALICE) == COMMITTED
-    assert len(sessions.ids()) == SESSIONS_MAX and sessions.of_client(ALICE) == 101
+    assert len(sessions.ids()) == SESSIONS_MAX and sessions.session_of(ALICE) == 101
     assert 1 in sessions.ids() and 2 not in sessions.ids()
 
 
@@ -208,7 +208,7 @@ def test_evicted_client_gets_a_new_session_id():
     for number in range(SESSIONS_MAX):
         sessions.apply(200 + number, OPEN_SESSION, client(100 + number))
     assert sessions.apply(300, OPEN_SESSION, client(1)) == COMMITTED
-    assert sessions.of_client(client(1)) == 300
+    assert sessions.session_of(client(1)) == 300
     assert (
         apply_command(sessions, 301, 2, 2) == NO_SESSION
         and apply_command(sessions, 302, 300, 1) == COMMITTED

@@ -6,7 +6,7 @@ from raftnow.raft.message import APPEND, COMMAND, SNAPSHOT, SNAPSHOT_ACK, SUCCES
 from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot, pack, snapshot_digest
-from raftnow.raft.wire import FREE_IN_SNAPSHOT, HEADER_SIZE, TAG_SIZE
+from raftnow.raft.wire import HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE
 from tests.portable.network import Network, holding, make_message, name, raises, with_leader
 from tests.portable.testbed import Testbed
 
@@ -180,7 +180,7 @@ def wanted(raft):
 def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     network = with_leader()
     raft = network[2]
-    size = FREE_IN_SNAPSHOT
+    size = SNAPSHOT_DATA_MAX
     holding([1000] * 80, network[1].state_machine)
     snapshot = Snapshot(50, 1, pack(network[1]).data)
     assert 2 * size < len(snapshot.data) < 3 * size

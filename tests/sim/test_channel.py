@@ -241,7 +241,7 @@ def test_channel_dwell_time_is_extended_only_once():
     assert world.run_until_true(lambda: node.channel != channels.home, 10_000)
     visited, since_ms = node.channel, world.now_ms
     while node.channel == visited:
-        channels.stay(node.driver.replica.now_ms())
+        channels.extend_visit(node.driver.replica.now_ms())
         world.run(5)
     assert 90 <= world.now_ms - since_ms <= 160
 

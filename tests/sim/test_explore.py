@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from raftnow.raft import core, election, replication
 from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBODY, VOTE_REQUEST
-from raftnow.raft.wire import FREE_IN_APPEND
+from raftnow.raft.wire import APPEND_DATA_MAX
 from rigs import __main__ as rigs
 from rigs.explore import model
 from rigs.explore.model import StateSpace, dump, load
@@ -125,11 +125,11 @@ def match(one, other):
     return equal == sorted(equal, reverse=True)
 
 
-@pytest.mark.parametrize("free", [12, FREE_IN_APPEND], ids=["small frames", "frames"])
+@pytest.mark.parametrize("free", [12, APPEND_DATA_MAX], ids=["small frames", "frames"])
 @pytest.mark.slow
 def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
     """With small frames a retransmission takes several, and only the last requests an ack."""
-    monkeypatch.setattr(replication, "FREE_IN_APPEND", free)
+    monkeypatch.setattr(replication, "APPEND_DATA_MAX", free)
     explored = StateSpace({})
     leader, follower = explored.cores[1], explored.cores[2]
     for one, other in product(logs(), repeat=2):

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, FREE_IN_APP_CHUNK, number_of
+from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, number_of
 from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.link import Link
 from raftnow.tools import build
@@ -14,7 +14,7 @@ from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.source import check_app_size, compiled
 
 PUSH_S = 120
-SOURCE_MAX = APP_CHUNKS_MAX * FREE_IN_APP_CHUNK
+SOURCE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX
 # The modules built into MicroPython on an ESP32.
 MODULES = """
     aioespnow apa106 array asyncio binascii bluetooth btree builtins cmath collections cryptolib
@@ -84,7 +84,7 @@ def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
     """
     head = " ".join("%s %d" % (module, len(data)) for module, data in modules.items())
     bundle = head.encode() + b"\n" + b"".join(modules.values())
-    if len(head) >= FREE_IN_APP_CHUNK:
+    if len(head) >= APP_CHUNK_MAX:
         raise BoardError("%s: it has too many files: merge some of them" % name)
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
 

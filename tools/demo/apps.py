@@ -135,7 +135,7 @@ class SimulatedPlatform(Platform):
         """Run the pending callbacks and tasks once. Raises Reset if the app resets the node."""
         with self._counting_lines():
             try:
-                run.cluster.call_back()
+                run.cluster.run_callbacks()
                 self._loop.step()
             except BaseException as error:  # from a callback, or from a pin or timer handler
                 run.fail(error, self.classify(error))

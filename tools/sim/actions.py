@@ -13,7 +13,7 @@ from struct import pack
 from typing import Any
 
 from raftnow.firmware.admin import ADMIN_RUN
-from raftnow.firmware.apps.app_files import FREE_IN_APP_CHUNK, number_of
+from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, number_of
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
@@ -278,8 +278,8 @@ class Actions:
         message.type, message.src = APP_CHUNK, FIRST_CLIENT_ID
         message.digest, message.total = number_of(sha256(bundle).digest()), len(bundle)
         for node in self.alive():
-            for message.offset in range(0, len(bundle), FREE_IN_APP_CHUNK):
-                message.data = bundle[message.offset : message.offset + FREE_IN_APP_CHUNK]
+            for message.offset in range(0, len(bundle), APP_CHUNK_MAX):
+                message.data = bundle[message.offset : message.offset + APP_CHUNK_MAX]
                 node.apps.deployment().on_app_chunk(message)
             self._wake(node)
         self._run_app((message.digest, self.now_us + _PATIENCE_US))

@@ -8,7 +8,7 @@ from collections import deque
 from functools import lru_cache, partial
 from random import Random
 
-from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, FREE_IN_APP_CHUNK, AppFileSystem, load
+from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, AppFileSystem, load
 from raftnow.firmware.apps.current import AppManager
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
@@ -400,7 +400,7 @@ class SimulatedNode:
         found = {}
         if self.apps.runs:
             folder = AppFileSystem(load(self.files, self.apps.runs))
-            source = bytearray(APP_CHUNKS_MAX * FREE_IN_APP_CHUNK)
+            source = bytearray(APP_CHUNKS_MAX * APP_CHUNK_MAX)
             for name in folder.names:
                 size = folder.open("/%s.mpy" % name, "rb").readinto(source)
                 found[name] = bytes(source[:size])
