@@ -25,7 +25,7 @@ NAMES_IN_PACKAGE = {
 
 
 def main() -> None:
-    missing = [kind for kind in images.KINDS.values() if not images.is_here(kind)]
+    missing = [kind for kind in images.KINDS.values() if not images.is_cached(kind)]
     if not missing:
         return
     with tempfile.TemporaryDirectory() as folder:

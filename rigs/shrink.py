@@ -78,7 +78,7 @@ class _Failure:
             if self.violation.property == LINEARIZABILITY:
                 check_linearizability(runner.world)
 
-        return campaign.broken_in(runner.world, go), done
+        return campaign.catch_violation(runner.world, go), done
 
     def text(self, seed):
         """Return the text of the scenario file."""
@@ -139,13 +139,17 @@ def shrink(
 def _told(seed, nodes, seconds):
     actions = []
     world, _ = campaign.prepare(seed, nodes, seconds, transcript=actions)
-    options = {"seed": seed, "boot_spread_ms": BOOT_SPREAD_MS, **campaign.drawn(seed, nodes)}
-    violation = campaign.broken_in(world, lambda: world.run_until(seconds * 1000))
+    options = {
+        "seed": seed,
+        "boot_spread_ms": BOOT_SPREAD_MS,
+        **campaign.options_for_seed(seed, nodes),
+    }
+    violation = campaign.catch_violation(world, lambda: world.run_until(seconds * 1000))
     if violation is not None:
         return _Failure(options, actions, False, violation)
     told = list(actions)
     for rest in (settle, check_linearizability):
-        violation = violation or campaign.broken_in(world, partial(rest, world))
+        violation = violation or campaign.catch_violation(world, partial(rest, world))
     if violation is not None:
         return _Failure(options, told, True, violation)
     if campaign.endurance_seconds(seed, seconds) and not campaign.run(seed, nodes, seconds)["ok"]:

@@ -21,7 +21,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PORTS, DOOR, KILL, IMAGE = "BENCH_PORTS", "BENCH_DOOR", "BENCH_KILL", "BENCH_IMAGE"
-PATIENCE = "BENCH_PATIENCE"  # boot timeout, in seconds
+BOOT_TIMEOUT = "BENCH_BOOT_TIMEOUT"  # boot timeout, in seconds
 
 
 def firmware(version):
@@ -149,7 +149,7 @@ class Bench:
             DOOR: str(self._door.getsockname()[1]),
             KILL: str(kill_at),
             IMAGE: str(image),
-            PATIENCE: "3" if self._is_broken else "30",
+            BOOT_TIMEOUT: "3" if self._is_broken else "30",
         }
         return subprocess.run(
             [sys.executable, __file__, *map(str, words)],
@@ -229,7 +229,7 @@ def main():
     chip.esptool.reset_chip = restart
     image = Path(os.environ[IMAGE]).read_bytes()
     flash.firmware_image = lambda official: images.Image(official.kind, image)
-    flash._START_S = int(os.environ[PATIENCE])
+    flash._START_S = int(os.environ[BOOT_TIMEOUT])
     # A busy host boots virtual boards slowly; do not reset them while they boot.
     serial._ATTEMPTS = (False, False, False)
     left = int(os.environ[KILL])

@@ -29,7 +29,7 @@ def _micropython() -> str | None:
 
 
 def _images() -> str | None:
-    if all(map(images.is_here, images.KINDS.values())):
+    if all(map(images.is_cached, images.KINDS.values())):
         return None
     return "needs the official MicroPython images: build/venv/bin/python -m rigs.official_images"
 

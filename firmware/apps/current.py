@@ -157,11 +157,13 @@ class AppManager:
         app follow. Both errors are truncated to fit in one frame.
         """
         deployment = self._deployment
-        coming, missing, free_kb = (0, b"", 0) if deployment is None else deployment.progress()
+        incoming_app, missing, free_kb = (
+            (0, b"", 0) if deployment is None else deployment.progress()
+        )
         metadata = self._replica.raft.sessions.metadata
         app, before = metadata[APP], metadata[PREVIOUS_APP]
         since_s = (now_ms - self._since_ms) // 1000
-        head = pack(HEAD, self.runs, app, before, coming, since_s, free_kb, len(missing))
+        head = pack(HEAD, self.runs, app, before, incoming_app, since_s, free_kb, len(missing))
         head += missing + self._module.encode() + b"\n"
         text = self._error
         if self.rollback_error:

@@ -33,13 +33,13 @@ def node_names(nodes: Iterable[int], count: int) -> str:
     return "all nodes" if len(names) == count else "nodes " + ", ".join(names)
 
 
-def complaint_texts(complaints: Mapping[int, str | None]) -> list[str]:
+def app_error_texts(app_errors: Mapping[int, str | None]) -> list[str]:
     """Format the app errors of nodes as lines, grouping the nodes that report the same error."""
     nodes: dict[str, list[int]] = {}
-    for node, complaint in complaints.items():
-        if complaint:
-            nodes.setdefault(complaint, []).append(node)
-    return ["%s: %s" % (node_names(nodes[text], len(complaints)), text) for text in nodes]
+    for node, app_error in app_errors.items():
+        if app_error:
+            nodes.setdefault(app_error, []).append(node)
+    return ["%s: %s" % (node_names(nodes[text], len(app_errors)), text) for text in nodes]
 
 
 @dataclass(slots=True, frozen=True)
@@ -47,10 +47,10 @@ class AppStatus:
     """A node's report on its apps. Apps are identified by number; 0 means no app."""
 
     runs: int
-    shall_run: int  # the cluster's current app, as far as this node knows
-    before: int  # the rollback target; equal to `shall_run` if there is none
-    coming: int  # the app that was last sent to the node
-    missing: frozenset[int]  # offsets of the chunks of `coming` that the node still needs
+    desired_app: int  # the cluster's current app, as far as this node knows
+    before: int  # the rollback target; equal to `desired_app` if there is none
+    incoming_app: int  # the app that was last sent to the node
+    missing: frozenset[int]  # offsets of the chunks of `incoming_app` that the node still needs
     free_kb: int  # free flash if an app did not fit, otherwise 0
     since_s: int
     name: str  # file name of the running app; empty if there is none
@@ -58,7 +58,7 @@ class AppStatus:
     failed: str = ""  # error of a newer app that caused a rollback to this one
 
     @property
-    def complaint(self) -> str:
+    def app_error(self) -> str:
         """The error to show to the user; empty if there is none."""
         if not self.failed:
             return self.error
@@ -77,13 +77,15 @@ class AppStatus:
         size = calcsize(HEAD)
         if len(data) < size:
             raise ValueError("the app status is too short")
-        runs, shall_run, before, coming, since_s, free_kb, length = unpack_from(HEAD, data)
+        runs, desired_app, before, incoming_app, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
         missing = frozenset(APP_CHUNK_MAX * n for n in range(bits.bit_length()) if bits >> n & 1)
         module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = module and module + ".py"
-        return cls(runs, shall_run, before, coming, missing, free_kb, since_s, name, error, failed)
+        return cls(
+            runs, desired_app, before, incoming_app, missing, free_kb, since_s, name, error, failed
+        )
 
 
 class Push:
@@ -151,13 +153,15 @@ class Push:
                     self._count -= 1  # a client that acts as a node runs no apps
                 continue
             # The first chunk announces the app. The node may already have the other chunks.
-            missing = running.missing if running.coming == self._number else {0}
-            has_turn = has_turn or running.coming == self._number
+            missing = running.missing if running.incoming_app == self._number else {0}
+            has_turn = has_turn or running.incoming_app == self._number
             wanted |= missing
             if not missing:
                 self.holds.append(node)
             elif (
-                self._rounds and running.coming != self._number and 0 < running.free_kb < needed_kb
+                self._rounds
+                and running.incoming_app != self._number
+                and 0 < running.free_kb < needed_kb
             ):
                 text = "node %d has only %d KB free: delete files there ('mpremote fs rm')"
                 self.problem = text % (node, running.free_kb)

@@ -85,11 +85,11 @@ class ReceivedFrame:
         message = Message()
         reason = codec.decode(frame, len(frame), message)
         if reason is None:
-            frame = in_clear(codec.secrets, frame)
+            frame = decrypted_frame(codec.secrets, frame)
         return cls(at_ms, frame, None if reason else message, reason, ticks_ms, rssi, mac, ours)
 
 
-def in_clear(secrets, frame):
+def decrypted_frame(secrets, frame):
     """Decrypt an authentic `frame`, keeping its tag."""
     end = len(frame) - TAG_SIZE
     return bytes(secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)[:end]) + frame[end:]
@@ -311,7 +311,7 @@ class Client:
     def _start(self, node, now_ms, words, **fields):
         if node is not None:
             check_node(node)
-        fields["patience_ms"] = COMMAND_TIMEOUT_MS
+        fields["result_timeout_ms"] = COMMAND_TIMEOUT_MS
         command = Command(self._new_request(), node, now_ms, words, **fields)
         return self._commands.start(command)
 
@@ -353,7 +353,7 @@ class Client:
         length = self.codec.encode(message, self._buf)
         frame = bytes(self._buf[:length])
         self._outgoing.append(self.subscription.send(frame))
-        clear = in_clear(self.codec.secrets, frame)
+        clear = decrypted_frame(self.codec.secrets, frame)
         self._received.append(ReceivedFrame(now_ms, clear, message, ours=True))
         return length
 
@@ -399,9 +399,9 @@ class Client:
                 if self.leader != before:
                     self._commands.lead(message.src, now_ms)
         if message.type == APPEND:
-            seen.stated = (message.commit_index, None)
+            seen.reported = (message.commit_index, None)
         elif message.type == ACK:
-            seen.stated = (message.applied_index, message.digest)
+            seen.reported = (message.applied_index, message.digest)
             self._led_ms = now_ms
         elif message.dst == self.id:
             if message.type == STATUS:

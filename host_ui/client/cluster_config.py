@@ -42,7 +42,7 @@ class BoardEntry:
         id: Its node id; 0 for a collector.
         incarnation: Its incarnation in the initial configuration.
         is_ready: True once its config has been written.
-        has_forgotten: True if its flash was erased afterwards, so that it joins as a new node
+        was_erased: True if its flash was erased afterwards, so that it joins as a new node
             (docs/protocol.md, joining).
         secret_number: The number of the newest secret that it has.
     """
@@ -52,7 +52,7 @@ class BoardEntry:
     id: int
     incarnation: int = 1
     is_ready: bool = False
-    has_forgotten: bool = False
+    was_erased: bool = False
     secret_number: int = 0
 
     def __post_init__(self):

@@ -48,7 +48,7 @@ _BOARD = _Table(
     "below the line [boards.<MAC address>]",
     {"role": str}
     | _types(int, "id incarnation secret_number")
-    | _types(bool, "is_ready has_forgotten"),
+    | _types(bool, "is_ready was_erased"),
     required=("role", "id"),
 )
 _TABLES = (_TOP, _SETTINGS, _GATEWAY, _BOARD)

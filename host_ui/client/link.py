@@ -212,7 +212,7 @@ class Link:
 
     def _find(self):
         """Discover the collector, and start again whenever it goes silent."""
-        if self._address is not None and self.silence():
+        if self._address is not None and self.silence_reason():
             self._address = None
             self.host = ""
         now_ms = self.now_ms()
@@ -244,7 +244,7 @@ class Link:
         except OSError:
             self.rejected = True
 
-    def silence(self):
+    def silence_reason(self):
         """Return why the collector does not respond; None if it does, or it is too early."""
         since_ms = self.now_ms() - max(self._listens_ms, self.client.subscription.last_seen_ms or 0)
         if since_ms < COLLECTOR_SILENT_MS:
@@ -279,7 +279,7 @@ class Link:
             left_s = end - self._passed_s()
             if left_s <= 0:
                 return False
-            silence = self.silence()
+            silence = self.silence_reason()
             if silence:
                 raise LinkError(silence)
             select.select([self._socket], [], [], min(TICK_S, left_s))
@@ -327,7 +327,7 @@ class Link:
     def connection_error(self):
         """Return a connection error that hides a possibly healthy cluster from this host, or ""."""
         client = self.client
-        silence = client.subscription.denied or self.silence()
+        silence = client.subscription.denied or self.silence_reason()
         if silence or not self._is_quiet():
             return silence or ""
         if client.wrong_secret_frames:
@@ -384,12 +384,12 @@ class Link:
         began_ms = self.now_ms()
         command = self.client.change(node, data, began_ms)
         if node is None:
-            command.patience_ms = 1000 * timeout_s
+            command.result_timeout_ms = 1000 * timeout_s
         self._end(command, timeout_s)
         left_s = timeout_s - (self.now_ms() - began_ms) / 1000
         if command.state == STATE_INDETERMINATE and node is not None and left_s > 0:
             self.client.retry(command, None, self.now_ms())
-            command.patience_ms = 1000 * left_s
+            command.result_timeout_ms = 1000 * left_s
             self._end(command, left_s)
         if command.node is None:
             raise LinkError(self._leaderless(timeout_s))
@@ -411,7 +411,7 @@ class Link:
         end = self._passed_s() + timeout_s
         while True:
             command = do(self.wait_leader(timeout_s))
-            if not command.may_pass or self._passed_s() >= end:
+            if not command.is_transient or self._passed_s() >= end:
                 return command
             self.run(lambda: False, AGAIN_S)
 

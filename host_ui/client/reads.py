@@ -55,7 +55,7 @@ class KnownNode:
 
     boot: tuple[int, int]  # incarnation, epoch
     last_seen_ms: int = 0
-    stated: tuple | None = None  # (applied index, digest or None) that the node last reported
+    reported: tuple | None = None  # (applied index, digest or None) that the node last reported
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})
     answer_length: int = FRAME_MAX
@@ -80,16 +80,16 @@ class KnownNode:
             if is_begun and waited_ms >= CHUNK_MS:
                 return 0
             if self._has_news() and waited_ms >= AGAIN_MS:
-                return 2 if self.stated in known else 1
+                return 2 if self.reported in known else 1
         is_new = self.turns < len(TURNS)
         return 3 if waited_ms >= (AGAIN_MS if is_new else EVERY_MS) else None
 
     def _has_news(self):
-        if self.known is None or self.stated is None:
+        if self.known is None or self.reported is None:
             return self.known is None
-        if self.stated[1] is None:  # a leader reports only its commit index, and no digest
-            return self.stated[0] > self.known[0]
-        return self.stated != self.known
+        if self.reported[1] is None:  # a leader reports only its commit index, and no digest
+            return self.reported[0] > self.known[0]
+        return self.reported != self.known
 
 
 class ClientReads:
@@ -204,7 +204,7 @@ class ClientReads:
         seen = self.nodes[reading.node]
         seen.answer_length = length
         # This response is newer than the last ack.
-        seen.stated = moment = message.applied_index, message.digest
+        seen.reported = moment = message.applied_index, message.digest
         if message.offset != len(reading.chunks.data):
             return None
         whole = reading.chunks.take(message)

@@ -57,7 +57,7 @@ class Command:
     sequence: int = 0  # its sequence number in that session
     copies: int = 0  # number of transmissions
     nodes_asked: int = 1  # nodes tried so far; a restarted node counts again
-    patience_ms: float = 5000  # timeout for the result
+    result_timeout_ms: float = 5000  # timeout for the result
     any_node: bool = False  # True if no node was named, so that it may fail over
     is_answered: bool = False  # `node` has responded since the last transmission
 
@@ -71,7 +71,7 @@ class Command:
         return self.operation > 0 or self.fault is not None
 
     @property
-    def may_pass(self) -> bool:
+    def is_transient(self) -> bool:
         """True if the rejection is transient: no response, no leader, or a busy leader."""
         return self.state == STATE_REJECTED and self.code in (0, NO_LEADER, NOT_NOW)
 

@@ -45,7 +45,7 @@ class NodeState:
     missed: int = 0  # frames that it sent and this host did not receive
     wear: dict[str, int] | None = None  # flash wear counters (firmware.health.counts)
     app: str | None = None  # file name of the running app; empty if there is none
-    complaint: str | None = None  # the app's error; empty if there is none
+    app_error: str | None = None  # the app's error; empty if there is none
     percent: int | None = None  # progress of an incoming app; None if there is no transfer
 
     @property
@@ -59,12 +59,12 @@ class NodeState:
         """True if the node has applied more entries than `store` reflects."""
         if self.store is None or self.values_index is None:
             return False
-        stated = self.applied_index
+        reported = self.applied_index
         if self.role == LEADER:
             # A leader applies entries as soon as it commits them, and reports only its commit
             # index.
-            stated = self.commit_index
-        return stated is not None and stated > self.values_index
+            reported = self.commit_index
+        return reported is not None and reported > self.values_index
 
 
 def counted(received: int, known: int) -> str:

@@ -25,8 +25,8 @@ REPLACED_MS = 300  # a replaced leader counts as silent after this long without 
 ELECTION = Settings()  # the nodes' default timeouts
 
 # A node's shape shows its role, independently of colour and text.
-LEADS, FOLLOWS, STANDS, GONE, UNKNOWN = "square", "circle", "triangle", "cross", "plain"
-_SHAPES = {LEADER: LEADS, FOLLOWER: FOLLOWS, CANDIDATE: STANDS, PRE_CANDIDATE: STANDS}
+LEADS, FOLLOWS, CAMPAIGNS, GONE, UNKNOWN = "square", "circle", "triangle", "cross", "plain"
+_SHAPES = {LEADER: LEADS, FOLLOWER: FOLLOWS, CANDIDATE: CAMPAIGNS, PRE_CANDIDATE: CAMPAIGNS}
 
 _SIGNS = {ACK: "ack", VOTE_REQUEST: "vote request", VOTE: "vote"}
 _SIGNS |= {FORWARD: "change", RESULT: "change"}

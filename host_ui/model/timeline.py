@@ -161,7 +161,9 @@ class Live(History):
         if self._is_deaf != bool(diagnosis):
             self._is_deaf = bool(diagnosis)
             self.note(now_ms, None, diagnosis or self._back)
-            self._back = "the collector is online again" if link.silence() else "nodes are online"
+            self._back = (
+                "the collector is online again" if link.silence_reason() else "nodes are online"
+            )
 
     def take(self, frames: Iterable[ReceivedFrame]) -> None:
         """Append frames."""

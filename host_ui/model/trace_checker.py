@@ -24,7 +24,7 @@ from raftnow.host_ui.model.alarms import (
     DURABILITY,
     ELECTION,
     MATCHING,
-    MONOTONY,
+    MONOTONICITY,
     READS,
     STATE_MACHINE_SAFETY,
     VOTES,
@@ -119,7 +119,7 @@ class TraceChecker:
         self.missed += (source.count - 1 - (last.count if source.epoch == last.epoch else 0)) % 256
         if term < known:
             one = Claim("is in term %d" % known, last)
-            self._clash(MONOTONY, one, Claim("is in term %d" % term, source))
+            self._clash(MONOTONICITY, one, Claim("is in term %d" % term, source))
         self.terms[source.who] = term, source
 
     # What each type of frame claims.
@@ -244,9 +244,9 @@ class TraceChecker:
             recorded = self.committed.get(index)
             if recorded is not None and recorded[1] < term and recorded[0] != entry_term:
                 self._lacks(index, recorded, term, entry_term, source)
-            stated = self.commits.get(term)
-            if stated is not None and index <= stated[0]:
-                self._is_committed(index, entry_term, term, stated[1])
+            reported = self.commits.get(term)
+            if reported is not None and index <= reported[0]:
+                self._is_committed(index, entry_term, term, reported[1])
 
     def _lacks(self, index, recorded, term, entry_term, source):
         one = Claim(_commit_text(index, recorded[0]), recorded[2])
@@ -254,18 +254,18 @@ class TraceChecker:
 
     def _commits(self, term, index, source):
         """Record that the leader of `term` has committed up to `index`."""
-        stated = self.commits.get(term)
-        if stated is not None and index <= stated[0]:
+        reported = self.commits.get(term)
+        if reported is not None and index <= reported[0]:
             return
         self.commits[term] = (index, source)
         _bound(self.commits)
-        if stated is not None:
+        if reported is not None:
             recorded = self.held.get((term, index))
             if recorded is not None and recorded[0] != term:
                 one = Claim(_held_text(term, index, recorded[0]), recorded[1])
                 text = "commits up to entry %d in term %d, by counting copies" % (index, term)
                 self._clash(COMMIT_RULE, one, Claim(text, source))
-        first = max(1 if stated is None else stated[0] + 1, index - KEPT)
+        first = max(1 if reported is None else reported[0] + 1, index - KEPT)
         for at in range(first, index + 1):
             recorded = self.held.get((term, at))
             if recorded is not None:
@@ -329,7 +329,7 @@ _CLAIMS = {
 
 
 def _vote_text(candidate, term):
-    return "votes for %s in term %d" % (spell(candidate), term)
+    return "votes for %s in term %d" % (format_identity(candidate), term)
 
 
 def _held_text(term, index, entry_term):
@@ -345,6 +345,6 @@ def _bound(claims):
         del claims[next(iter(claims))]
 
 
-def spell(who: int) -> str:
+def format_identity(who: int) -> str:
     """Format an identity: 3, or 3.2 for incarnation 2 of node 3."""
     return "%d" % (who & 0xFF) if who >> 8 in (0, 1) else "%d.%d" % (who & 0xFF, who >> 8)

@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from raftnow.host_ui.client.apps import complaint_texts
+from raftnow.host_ui.client.apps import app_error_texts
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.wire import VERSION
@@ -19,7 +19,7 @@ class StatusMonitor:
         # One sample per second: (frames sent, frames missed, datagrams lost, frames rejected).
         self._counts = deque([(0, 0, 0, 0)], maxlen=1 + LOSS_S)
         self._due_ms = 0
-        self._complaint = ""  # an app error that a node has reported
+        self._app_error = ""  # an app error that a node has reported
 
     def tick(self, model: Model, now_ms: int) -> None:
         """Sample the counters, once per second."""
@@ -30,8 +30,8 @@ class StatusMonitor:
             sent = missed + sum(node.frames for node in nodes)
             subscription = client.subscription
             self._counts.append((sent, missed, subscription.lost, subscription.rejected))
-            failed = min(complaint_texts({b.node_id: b.complaint for b in nodes}), default="")
-            self._complaint = failed[:1].upper() + failed[1:]
+            failed = min(app_error_texts({b.node_id: b.app_error for b in nodes}), default="")
+            self._app_error = failed[:1].upper() + failed[1:]
 
     def diagnosis(self) -> str:
         """Return the current problem and its remedy, or "" if there is none."""
@@ -54,4 +54,4 @@ class StatusMonitor:
             if datagrams:
                 return what + "Check the network between the collector and this host."
             return what + "Move the collector closer to the nodes."
-        return self._complaint
+        return self._app_error

@@ -164,7 +164,7 @@ def _up(node: NodeState) -> str | None:
 def _app(node: NodeState) -> str | None:
     if node.percent is not None:
         return f"next: {node.percent} %"
-    return node.complaint or (NOTHING if node.app == "" else node.app)
+    return node.app_error or (NOTHING if node.app == "" else node.app)
 
 
 # (label, tooltip, function that reads it from a NodeState)

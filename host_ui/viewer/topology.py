@@ -15,10 +15,10 @@ from raftnow.host_ui.model.frames import member_name
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.scene import (
+    CAMPAIGNS,
     FOLLOWS,
     GONE,
     LEADS,
-    STANDS,
     Scene,
     SceneBuilder,
     SceneNode,
@@ -250,7 +250,7 @@ class TopologyView(QWidget):
             painter.drawRoundedRect(
                 QRectF(point.x() - size, point.y() - size, 2 * size, 2 * size), 6, 6
             )
-        elif seen.shape == STANDS:
+        elif seen.shape == CAMPAIGNS:
             painter.drawPolygon(polygon("triangle", point, size))
         else:
             painter.drawEllipse(point, size, size)

@@ -117,13 +117,13 @@ function choose(node) {
 
 function showChosen({ nodes, groups, time }) {
   const seen = nodes.find((node) => node.node_id === chosen);
-  const facts = [seen?.node_id, seen?.offers, seen?.word, seen?.term, seen?.complaint, groups.length, time.live];
+  const facts = [seen?.node_id, seen?.offers, seen?.word, seen?.term, seen?.app_error, groups.length, time.live];
   renew($("chosen"), facts, () => {
     const heal = make("button", { textContent: "End all faults", onclick: () => sendCommand("fault", "heal") });
     const healing = groups.length && time.live ? [heal] : [];
     const hint = nodes.some((node) => node.offers.length) ? "Select a node: kill it, split it off…" : "";
     if (!seen) return [make("span", { textContent: hint }), ...healing];
-    const what = [`Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.complaint];
+    const what = [`Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.app_error];
     const buttons = seen.offers.map(([textContent, words]) =>
       make("button", { textContent, onclick: () => sendCommand("fault", words) }),
     );

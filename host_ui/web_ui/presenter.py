@@ -99,7 +99,7 @@ class Presenter:
                 part | {"label": label_of(part), "range": RANGES.get(part["kind"])}
                 for part in seen.parts
             ],
-            "complaint": node.complaint or "",
+            "app_error": node.app_error or "",
             "offers": [offer for name, offer in offers.items() if name == "power" or not is_gone],
         }
 

@@ -187,9 +187,9 @@ class NodeView {
     set(this.word, { textContent: seen.word });
     const lamps = seen.parts.filter((part) => part.kind === "lamp");
     const lit = lamps.map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
-    const words = [`Node ${this.id}`, seen.word, ...lit, seen.complaint && "its app failed"];
+    const words = [`Node ${this.id}`, seen.word, ...lit, seen.app_error && "its app failed"];
     set(this.button, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
-    this.button.classList.toggle("failed", Boolean(seen.complaint));
+    this.button.classList.toggle("failed", Boolean(seen.app_error));
     for (const [pin, part] of this.parts) {
       if (seen.parts.some((one) => one.pin === pin && one.kind === part.kind)) continue;
       part.root.remove();

@@ -102,7 +102,7 @@ class BenchCluster:
 
     def rested(self):
         """Run until all nodes have erased the flash sectors that they need next."""
-        self.wait(self.world.is_rested)
+        self.wait(self.world.is_quiescent)
 
     def tire(self):
         """Simulate a long load: no node has an erased flash sector left."""

@@ -207,7 +207,7 @@ class Replayed:
         with OfficialInterpreter(_application()) as chip:
             trace = "\n".join(map(json.dumps, lines)) + "\n\0"
             flash = MemoryFlash(SECTORS)
-            node.give_birth(RingStorage(flash))
+            node.initialize_journal(RingStorage(flash))
             chip.put(MEMORY_AT, flash.image + ERASED * SECTORS + trace.encode())
             told = [
                 line for line in chip.run("replay", _LIMIT_S).splitlines() if line.startswith("{")

@@ -2,4 +2,4 @@
 
 # The heap grows in large steps when a garbage collection frees too little. Each pair is (maximum
 # bytes in use, bytes left), measured with the official image.
-LEAPS = ((51_000, 98_304), (112_000, 41_000))
+GROWTH_STEPS = ((51_000, 98_304), (112_000, 41_000))

@@ -162,7 +162,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
                 provision.forget(board)
                 assert board.run(integers + "print(n.get(nvs.GOOD_APP))").strip() == "0"
             assert flash.Flasher(file, FakeReporter()).run(connected_ports[2:3])
-            assert ClusterConfig.load(file).boards[2].has_forgotten
+            assert ClusterConfig.load(file).boards[2].was_erased
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[1] == 7
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
@@ -563,7 +563,7 @@ def test_brief_disconnect_does_not_mark_a_board_as_wiped(flashed_cluster, boards
     reporter = FakeReporter()
     assert not flash.Flasher(file, reporter).run([port])
     assert "is gone: plug it in again" in reporter.lines[-1]
-    assert not ClusterConfig.load(file).boards[0].has_forgotten
+    assert not ClusterConfig.load(file).boards[0].was_erased
 
 
 def test_board_swapped_at_a_port_is_not_provisioned_as_the_original(flashed_cluster, boards):

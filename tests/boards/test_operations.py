@@ -126,7 +126,7 @@ def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
         known = {"applied_index": 100, "commit_index": 100, "heap": 90_000, "frames": 50}
         known |= {"role": role, "uptime_s": 500, "leader_rssi": -50, "silent": node == 5}
         model.nodes[node] = NodeState(node, 4000, **(known | nodes.get("node%d" % node, {})))
-    return status.summed_up(model, leader, members, counts, 5000)
+    return status.build_summary(model, leader, members, counts, 5000)
 
 
 def test_a_healthy_cluster_has_no_problems():
@@ -145,7 +145,7 @@ def test_a_healthy_cluster_has_no_problems():
         ({"applied_index": 10}, "node 2 is 90 entries behind"),
         ({"leader_rssi": -91}, "node 2 has a weak signal from the leader (-91 dBm)"),
         ({"missed": 50}, "50 % of the frames of node 2"),
-        ({"complaint": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
+        ({"app_error": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
     ],
 )
 def test_problems_of_a_node_are_reported(known, what):
@@ -157,7 +157,7 @@ def test_problems_of_a_node_are_reported(known, what):
 
 
 def test_an_error_of_an_app_is_reported_once_for_all_nodes():
-    name, key = ({"complaint": "app.py line 6: %s" % error} for error in ("NameError", "KeyError"))
+    name, key = ({"app_error": "app.py line 6: %s" % error} for error in ("NameError", "KeyError"))
     for nodes, what in (
         ({1: name, 2: name, 3: name, 4: name}, ["all nodes: app.py line 6: NameError"]),
         (

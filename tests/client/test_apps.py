@@ -340,10 +340,10 @@ def test_rollback_reason_is_reported_until_the_next_push(make_testbed):
     testbed = make_testbed(n=3)
     good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
 
-    def complaint():
+    def app_error():
         reading = testbed.client.read(1, testbed.now_ms, STALE, APP_STATUS)
         assert testbed.run(1000, lambda: reading.finished)
-        return reading.values.complaint
+        return reading.values.app_error
 
     for bundle in (good, bad):
         push = testbed.pushes(bundle)
@@ -356,10 +356,10 @@ def test_rollback_reason_is_reported_until_the_next_push(make_testbed):
     testbed[1].driver.apps.started("door")
     why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
     testbed.run(70_000)
-    assert complaint() == why
+    assert app_error() == why
     push = testbed.push(good)
     assert testbed.run(9000, lambda: push.step(testbed.now_ms))
-    assert complaint() == "", "the user has pushed the old app again"
+    assert app_error() == "", "the user has pushed the old app again"
 
 
 def test_stable_app_is_not_rolled_back(make_testbed):

@@ -38,7 +38,7 @@ VALID = {
     | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}},
     "boards": {
         "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "secret_number": 0}
-        | {"is_ready": True, "has_forgotten": False}
+        | {"is_ready": True, "was_erased": False}
     },
 }
 PYTHON_ERROR = re.compile(

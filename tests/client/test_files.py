@@ -53,7 +53,7 @@ def test_file_saved_by_notepad_is_read(file):
 def test_saving_preserves_comments(file, text):
     file.write_text(text)
     cluster = ClusterConfig.load(file)
-    cluster.boards[0].has_forgotten = True
+    cluster.boards[0].was_erased = True
     cluster.boards.append(BoardEntry("dd", "node", 7))
     cluster.settings["led"] = 8
     cluster.save(file)

@@ -177,7 +177,7 @@ def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(sourc
     push(world, "idle", IDLE)
     world.run(5000)
     assert texts(output).count("idle") == 3 and boots(world) == [3, 3, 3]
-    assert [(report.name, report.complaint) for report in reports(world)] == 3 * [("idle.py", "")]
+    assert [(report.name, report.app_error) for report in reports(world)] == 3 * [("idle.py", "")]
 
 
 def test_crashes_far_apart_do_not_disable_the_app():
@@ -206,7 +206,7 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
     for report in reported:
         assert report.failed.startswith("new.py line 2: ValueError: newnew")
         assert report.error.startswith("app.py line 2: ValueError: old")
-        assert report.failed in report.complaint and report.error in report.complaint
+        assert report.failed in report.app_error and report.error in report.app_error
 
 
 def test_voters_stay_awake_with_the_sleeper_example_and_log_why():

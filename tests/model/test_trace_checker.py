@@ -3,7 +3,7 @@
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.host_ui.client.client import ReceivedFrame, in_clear
+from raftnow.host_ui.client.client import ReceivedFrame, decrypted_frame
 from raftnow.host_ui.model import trace_checker
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.timeline import Live
@@ -60,7 +60,7 @@ class FrameSequence:
         message = make_message(kind, src, term, **fields)
         frame = bytearray(FRAME_MAX)
         length = codec.encode(message, frame)
-        clear = in_clear(secrets, bytes(frame[:length]))
+        clear = decrypted_frame(secrets, bytes(frame[:length]))
         return ReceivedFrame(self.now_ms, clear, message, None, ours=src >= CLIENT_ID)
 
 
@@ -184,7 +184,7 @@ CASES = {
         [applied(1, 3, 8, 5), applied(2, 3, 9, 6), applied(2, 3, 9, 6)],
     ),
     "a term decreases": (
-        trace_checker.MONOTONY,
+        trace_checker.MONOTONICITY,
         [applied(1, 3, 0, 0), applied(1, 2, 0, 0, boot=2)],
         [
             applied(1, 3, 0, 0, seq=9),

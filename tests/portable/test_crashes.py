@@ -4,7 +4,7 @@ import os
 
 from raftnow.firmware.health import crashes
 from raftnow.firmware.health.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
-from raftnow.tools.sim.memory_storage import MemoryNumbers
+from raftnow.tools.sim.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
 
 POWER_ON, RESET, WATCHDOG, SOFT = 1, 2, 3, 5
@@ -26,7 +26,7 @@ def boot(numbers, cause):
 
 
 def test_several_crashes_in_a_row_stop_the_node_only_once():
-    numbers = MemoryNumbers()
+    numbers = MemoryIntegers()
     assert boot(numbers, POWER_ON) == (None, False)
     for n in range(1, CRASHES_MAX):
         assert Crashes(numbers).crashed()
@@ -38,7 +38,7 @@ def test_several_crashes_in_a_row_stop_the_node_only_once():
 
 
 def test_healthy_run_resets_the_crash_count():
-    numbers = MemoryNumbers()
+    numbers = MemoryIntegers()
     for _ in range(3 * CRASHES_MAX):
         boot(numbers, POWER_ON)
         Crashes(numbers).crashed()
@@ -47,7 +47,7 @@ def test_healthy_run_resets_the_crash_count():
 
 
 def test_power_cuts_and_manual_restarts_are_not_crashes():
-    numbers = MemoryNumbers()
+    numbers = MemoryIntegers()
     for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
         assert boot(numbers, cause) == (None, False)
     for _ in range(2 * CRASHES_MAX):
@@ -56,7 +56,7 @@ def test_power_cuts_and_manual_restarts_are_not_crashes():
 
 
 def test_a_crash_that_the_firmware_could_not_log_is_counted():
-    numbers = MemoryNumbers()
+    numbers = MemoryIntegers()
     boot(numbers, POWER_ON)
     crash, stops = boot(numbers, WATCHDOG)
     assert "watchdog" in crash and not stops
@@ -67,7 +67,7 @@ def test_a_crash_that_the_firmware_could_not_log_is_counted():
 
 
 def test_if_nvs_is_full_nothing_is_counted():
-    numbers = MemoryNumbers()
+    numbers = MemoryIntegers()
     numbers.set = lambda name, value: False
     for node in (Crashes(numbers), Crashes(None)):
         node.record_start()
@@ -79,7 +79,7 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
     """An app can fill NVS and then crash the node. Only booting without the app ends that loop."""
     for is_full in (False, True):
         for cause in (POWER_ON, SOFT, RESET, WATCHDOG):
-            numbers = MemoryNumbers()
+            numbers = MemoryIntegers()
             if is_full:
                 numbers.set = lambda name, value: False
             node = Crashes(numbers)

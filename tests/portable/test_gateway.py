@@ -299,7 +299,7 @@ def test_queued_writes_are_received_gradually():
     while testbed.retained("store/1") != "200":
         testbed.run(20)
         if testbed.broker.connection is not None:
-            most = max(most, testbed.broker.in_hand())
+            most = max(most, testbed.broker.unacked_writes())
     assert 0 < most < 30
 
 

@@ -109,7 +109,7 @@ def test_a_transcript_can_be_played_as_a_scenario(seed):
     world, faults = campaign.prepare(seed, seconds=3, transcript=actions)
     world.run_until(3000)
     runner = ScenarioRunner()
-    run_line(runner, nodes_line({"seed": seed, **campaign.drawn(seed)}))
+    run_line(runner, nodes_line({"seed": seed, **campaign.options_for_seed(seed)}))
     again = runner.world.transcript = []
     for at_us, line in actions:
         runner.world.run_until(at_us / 1000)

@@ -12,7 +12,7 @@ from rigs.bench.cluster import BenchCluster
 def world(timing=None, seed=3):
     built = World(seed, 3, boot_spread_ms=0, timing=timing)
     assert built.run_until_true(lambda: built.leader() and built.checks.all_equal(), 5000)
-    assert built.run_until_true(built.is_rested, 20_000)
+    assert built.run_until_true(built.is_quiescent, 20_000)
     write_ms(built)  # it opens a session first
     return built
 

@@ -225,11 +225,11 @@ def test_a_wrong_secret_is_reported(open_window, qtbot, cluster):
 @pytest.mark.slow
 def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window, qtbot, cluster):
     def app_fails():
-        window.model.nodes[4].complaint = "app.py line 6: OSError"
+        window.model.nodes[4].app_error = "app.py line 6: OSError"
         return "Node 4: app.py line 6: OSError" in window.error_banner.label.text()
 
     qtbot.waitUntil(app_fails)
-    window.model.nodes[4].complaint = ""
+    window.model.nodes[4].app_error = ""
     qtbot.waitUntil(window.error_banner.isHidden)
 
     def lose_frames():
@@ -271,7 +271,7 @@ def test_rejected_frames_are_reported_for_five_seconds():
 
 def test_frame_loss_in_the_demo_is_blamed_on_a_busy_host():
     status, subscription = simulated_status()
-    node = SimpleNamespace(node_id=1, frames=0, missed=0, complaint="")
+    node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
     for second in range(10):
         status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
         node.frames, node.missed, subscription.lost = node.frames + 1, node.missed + 1, second

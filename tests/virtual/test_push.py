@@ -168,7 +168,7 @@ def test_no_app_disables_a_node_permanently(site):
         def is_back():
             found = apps.read_running(link, members).values()
             return {
-                output and (output.name, output.shall_run == bad.number) for output in found
+                output and (output.name, output.desired_app == bad.number) for output in found
             } == {("example.py", False)}
 
         eventually(is_back)

@@ -17,7 +17,7 @@ from esptool.util import flash_size_bytes
 
 from raftnow.tools.boards import BoardError, images, partitions
 from raftnow.tools.boards.partitions import TABLE_ADDRESS
-from raftnow.tools.boards.serial import NotRunning, gone, why_not
+from raftnow.tools.boards.serial import NotRunning, gone, open_error_text
 
 # esptool hex-dumps every packet, even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
@@ -220,5 +220,5 @@ class Chip:
             raise BoardError("the board at %s: %s; run this again" % (self.port, first)) from None
         except OSError as error:
             raise BoardError(
-                why_not(self.port, error) if self._connected is None else gone(self.port)
+                open_error_text(self.port, error) if self._connected is None else gone(self.port)
             ) from None

@@ -54,7 +54,7 @@ def file_name(start: str, kind: images.Kind) -> str:
     return "%s-%s.bin" % (start, kind.name.lower())
 
 
-def rehearse() -> Iterator[str]:
+def describe_dry_run() -> Iterator[str]:
     """Yield one line per chip model that describes what `raftnow flash` would write.
 
     This dry run needs no board and no network. If the official image is cached, the new image is
@@ -62,7 +62,7 @@ def rehearse() -> Iterator[str]:
     """
     version = images.RELEASE.partition("-")[2]
     for kind in KINDS.values():
-        if images.is_here(kind):
+        if images.is_cached(kind):
             size = len(firmware_image(images.get(kind)).application[1])
             text = "%s: MicroPython %s with our firmware, %d KB"
             yield text % (kind.name, version, size // 1024)

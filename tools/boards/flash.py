@@ -312,9 +312,9 @@ class Flasher:
             if not entry.is_ready:
                 self._leave_other_cluster(port, board)
             elif entry.role == NODE and not provision.config_of(board):
-                entry.has_forgotten = True
+                entry.was_erased = True
             config = _config(self._save_entry(entry), entry)
-            if entry.has_forgotten:
+            if entry.was_erased:
                 config["voters"] = []
                 if not identity.has_joined:
                     self._blank.add(entry.chip)

@@ -123,7 +123,7 @@ def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
         raise BoardError("cannot read %s: %s" % (file, error.strerror))
 
 
-def is_here(kind: Kind) -> bool:
+def is_cached(kind: Kind) -> bool:
     """Return whether the official image is cached, so that `get` needs no network."""
     path = cache_path(kind)
     return path.exists() and _is_official(kind, path.read_bytes())
@@ -136,7 +136,7 @@ def cache_path(kind: Kind) -> pathlib.Path:
 
 def _official(kind):
     path = cache_path(kind)
-    if is_here(kind):
+    if is_cached(kind):
         return path.read_bytes()
     why = "the checksum does not match"  # a captive portal's page, for example
     try:

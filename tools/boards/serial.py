@@ -265,7 +265,7 @@ def _open(port):
     try:
         serial.serial_for_url(port, exclusive=True).close()
     except (OSError, ValueError) as error:
-        raise BoardError(why_not(port, error)) from None
+        raise BoardError(open_error_text(port, error)) from None
     raise BoardError("%s cannot be opened: try again" % port)
 
 
@@ -274,7 +274,7 @@ def gone(port):
     return "the board at %s is gone: plug it in again, and run this again" % port
 
 
-def why_not(port, error):
+def open_error_text(port, error):
     """Return the error message for the OS `error` from opening `port`."""
     number, text = getattr(error, "errno", None), str(error)  # Windows provides only the text
     if number in (errno.EACCES, errno.EPERM):

@@ -14,7 +14,7 @@ BACK_S = 60  # a board must restart and catch up within this time
 REACHABLE_MS = 3000  # a healthy node sends more often than this
 
 
-class AtPort:
+class UsbTarget:
     """A target for `rolling`: the board at a Port, updated by `run`, a flash.Flasher."""
 
     def __init__(self, port, cluster, run):

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from raftnow.firmware.admin import ADMIN_RUN, APP_STATUS
-from raftnow.host_ui.client.apps import AppStatus, complaint_texts
+from raftnow.host_ui.client.apps import AppStatus, app_error_texts
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
@@ -37,7 +37,7 @@ def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = Fals
     if as_json:
         nodes = {
             node: status
-            and {"app": status.name, "since_s": status.since_s, "error": status.complaint}
+            and {"app": status.name, "since_s": status.since_s, "error": status.app_error}
             for node, status in reports.items()
         }
         echo(json.dumps(nodes))
@@ -70,7 +70,7 @@ def back(cluster: ClusterFile = ""):
         members = link.present()
         reports = read_running(link, members)
         status = reports[link.wait_leader(ANSWER_S)]
-        if status is None or status.before == status.shall_run:
+        if status is None or status.before == status.desired_app:
             fail("there is no previous app: use 'raftnow app push' to run another one")
         change(link, members, [node for node in members if reports[node]], status.before)
 
@@ -104,10 +104,10 @@ def _runs_another_app(link: Link, reports: dict[int, AppStatus | None], number: 
     A node that has just restarted reports a stale number, so confirm it with a linearizable read.
     """
     for node, report in reports.items():
-        if report and report.shall_run != number:
+        if report and report.desired_app != number:
             confirmed = link.read(node, ANSWER_S, LINEARIZABLE, APP_STATUS).values_as(AppStatus)
             if confirmed:
-                return confirmed.shall_run != number
+                return confirmed.desired_app != number
     return False
 
 
@@ -119,7 +119,7 @@ def _fail_as_replaced(reports: dict[int, AppStatus | None], number: int) -> None
     }
     if not any(errors.values()):
         fail("the nodes run another app, and report no error of this one: try again")
-    echo("\n".join(complaint_texts(errors)))
+    echo("\n".join(app_error_texts(errors)))
     fail("it fails on most nodes, so all nodes went back to the previous app")
 
 
@@ -138,6 +138,6 @@ def lines(reports):
         minutes, seconds = divmod(status.since_s, 60)
         name = status.name or "no app"
         yield "node %d  %s  for %d min %d s" % (node, name, minutes, seconds)
-    yield from complaint_texts(
-        {node: status and status.complaint for node, status in reports.items()}
+    yield from app_error_texts(
+        {node: status and status.app_error for node, status in reports.items()}
     )

@@ -133,13 +133,13 @@ def rotate_secret(
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
     from raftnow.tools.boards.secret_rotation import run_rotation
-    from raftnow.tools.boards.update import AtPort
+    from raftnow.tools.boards.update import UsbTarget
 
     loaded = ClusterConfig.load(cluster)
     chosen = ports.choose(port, True, cluster)
     with ConsoleReporter() as reporter:
         run = module.Flasher(cluster, reporter)
-        boards = [AtPort(port, loaded, run) for port in chosen]
+        boards = [UsbTarget(port, loaded, run) for port in chosen]
         run_rotation(cluster, boards, lambda text: reporter.info(loaded.name, text), lost or ())
 
 

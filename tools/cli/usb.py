@@ -60,7 +60,7 @@ def flash(
         if app:
             size = sum(map(len, provision.compiled_app(app).values()))
             progress("%s: %.1f KB when compiled" % (app.name, size / 1024))
-        for line in firmware.rehearse():
+        for line in firmware.describe_dry_run():
             progress(line)
         return
     chosen = ports.choose(port, every)
@@ -104,7 +104,7 @@ def update(
     chosen = ports.choose(port, every, cluster)
     with ConsoleReporter() as reporter, Link.to(loaded) as link:
         run = module.Flasher(cluster, reporter, image)
-        boards = [updates.AtPort(port, loaded, run) for port in chosen]
+        boards = [updates.UsbTarget(port, loaded, run) for port in chosen]
         updates.rolling(link, boards, lambda text: reporter.info(loaded.name, text))
 
 

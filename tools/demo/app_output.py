@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable
 
-from raftnow.host_ui.client.apps import complaint_texts
+from raftnow.host_ui.client.apps import app_error_texts
 
 MERGE_S = 0.2  # identical lines from several nodes within this time are merged
 
@@ -28,7 +28,7 @@ class AppOutput:
             while pending:
                 # Take the first line of each node; the others follow in the next round.
                 lines = dict.fromkeys(self._nodes, "") | dict(reversed(pending))
-                for line in complaint_texts(lines):
+                for line in app_error_texts(lines):
                     self._tell(line)
                 for pair in lines.items():
                     if pair in pending:

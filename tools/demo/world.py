@@ -77,7 +77,7 @@ class Unchecked:
     In the demo, the viewer's trace checker checks the invariants instead.
     """
 
-    told_index = 0
+    known_commit_index = 0
 
     def __init__(self, world):
         self.counts = Counter()

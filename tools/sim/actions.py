@@ -26,7 +26,7 @@ from raftnow.tools.sim.scenario_parser import form, spelled
 
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
 _AGAIN_US = 100_000  # retry interval of the admin request to run an app
-_PATIENCE_US = 5_000_000  # timeout of that request
+_REQUEST_TIMEOUT_US = 5_000_000  # timeout of that request
 
 
 def action(*forms):
@@ -205,7 +205,7 @@ class Actions:
         node = self.nodes[node_id]
         reading = SimulatedRead(node_id, node.boots, level, self.now_us)
         self.readings.append(reading)
-        floor = self.checks.told_index
+        floor = self.checks.known_commit_index
 
         def begin(driver):
             def done(code):
@@ -246,13 +246,15 @@ class Actions:
         self.checks.answers.append(proposal)
 
     @action("client TIME")
-    def client(self, patience_ms: float):
+    def client(self, result_timeout_ms: float):
         """Start a client that makes one write after another. It retries on another node if it gets
         no answer within this time.
         """
         number = len(self.clients)
         random = Random("%d/client %d" % (self.seed, number))
-        self.clients.append(SimulatedClient(self, FIRST_CLIENT_ID + number, random, patience_ms))
+        self.clients.append(
+            SimulatedClient(self, FIRST_CLIENT_ID + number, random, result_timeout_ms)
+        )
 
     @action("admin transfer A", "order transfer A")
     def transfer(self, target: int) -> bool:
@@ -282,7 +284,7 @@ class Actions:
                 message.data = bundle[message.offset : message.offset + APP_CHUNK_MAX]
                 node.apps.deployment().on_app_chunk(message)
             self._wake(node)
-        self._run_app((message.digest, self.now_us + _PATIENCE_US))
+        self._run_app((message.digest, self.now_us + _REQUEST_TIMEOUT_US))
 
     def _run_app(self, pending):
         number, until_us = pending
@@ -418,7 +420,7 @@ class Actions:
         self._await_air(self.air.next_us())
         self.heal()
         for client in self.clients:
-            client.goes_on = False
+            client.keeps_running = False
         for node in self.nodes.values():
             node.cut_at_sync = 0
             node.rxbuf_limit = RXBUF_BYTES

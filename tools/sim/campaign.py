@@ -61,7 +61,7 @@ def prepare(
         only: Restricts the kinds of faults (see RandomFaults).
         new_world: A factory that takes the arguments of World.
     """
-    options = drawn(seed, nodes)
+    options = options_for_seed(seed, nodes)
     values = (seed, options["nodes"], seconds, only and " ONLY=" + only)
     world = new_world(
         seed,
@@ -72,7 +72,7 @@ def prepare(
     return world, RandomFaults(world, seconds, only)
 
 
-def broken_in(world: World, play: Callable[[], object]) -> Violation | None:
+def catch_violation(world: World, play: Callable[[], object]) -> Violation | None:
     """Call `play()` and return the Violation that it raises, or None.
 
     RecordingError propagates. Any other exception is converted to a Violation.
@@ -88,7 +88,7 @@ def broken_in(world: World, play: Callable[[], object]) -> Violation | None:
     return None
 
 
-def drawn(seed: int, nodes: int = 0) -> dict:
+def options_for_seed(seed: int, nodes: int = 0) -> dict:
     """Return the World options that a run with faults derives from its seed."""
     is_long = seed % _LONG_EVERY == 0
     nodes = nodes or (_LONG_MIX if is_long else MIX)[seed % len(MIX)]
@@ -156,7 +156,7 @@ def play_run(
         last_phase.play()
         undecided = check_linearizability(world)
 
-    broken = broken_in(world, play)
+    broken = catch_violation(world, play)
     if record:
         if broken is not None:
             recorder.note("%s does not hold: %s" % (broken.property, broken.facts))

@@ -39,7 +39,7 @@ from collections import Counter
 
 from raftnow.firmware import metadata
 from raftnow.host_ui.client.store_text import contents
-from raftnow.host_ui.model.trace_checker import spell
+from raftnow.host_ui.model.trace_checker import format_identity
 from raftnow.raft import membership
 from raftnow.raft.message import (
     ACK,
@@ -128,7 +128,7 @@ class Checks(SafetyChecks):
         self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
         self._transfer_targets = {}  # term -> the leadership transfer target that campaigned in it
         self.answers = []
-        self.told_index = 0  # the newest entry that any client knows to be committed
+        self.known_commit_index = 0  # the newest entry that any client knows to be committed
         self._seen = {node_id: _SeenNode() for node_id in world.nodes}
         self._commands = []  # (index, command) that a state machine has applied in this step
         self._fresh_snapshots = []  # (node, Snapshot) that are new in this step
@@ -166,10 +166,11 @@ class Checks(SafetyChecks):
 
     def told(self, index):
         """Record that a client knows the entry at `index` to be committed."""
-        self.told_index = max(self.told_index, index)
+        self.known_commit_index = max(self.known_commit_index, index)
 
     def read_ends(self, node, driver, floor):
-        """Check a completed linearizable read. `floor` is the `told_index` when the read began."""
+        """Check a completed linearizable read. `floor` is the `known_commit_index` when the read
+        began."""
         self.counts["reads"] += 1
         shown = driver.raft.applied_index
         if shown < floor:
@@ -244,7 +245,7 @@ class Checks(SafetyChecks):
         seen.snapshot_index = node.raft.snapshot.index
         self.after(node)
 
-    def leaves(self, frame):
+    def record_sent(self, frame):
         """Record the time at which `frame` is originally sent."""
         while len(self._sent_at) >= _FRAMES_KEPT:
             del self._sent_at[next(iter(self._sent_at))]
@@ -254,7 +255,7 @@ class Checks(SafetyChecks):
         """Record that a node's clock has gained `ms`, or lost time if `ms` is negative."""
         self._jumped_us += round(1000 * abs(ms))
 
-    def takes(self, node, frame, message):
+    def check_accepted(self, node, frame, message):
         """Check that a `frame` accepted by `node` is neither too old nor a duplicate."""
         sent_us, receivers = self._sent_at.get(frame, (-_CLIENT_AGE_US, set()))
         age_us = self.world.now_us + self.world.skipped_us + node.elapsed_us - sent_us
@@ -397,12 +398,12 @@ class Checks(SafetyChecks):
         first = self.votes.setdefault((term, who), candidate)
         if first != candidate:
             template = "node %d votes for %s and for %s in term %d"
-            facts = (node.id, spell(first), spell(candidate), term)
+            facts = (node.id, format_identity(first), format_identity(candidate), term)
             self.broken("one vote per term", template, *facts)
         durable = node.durable
         if durable.term == term and durable.vote != candidate:
             template = "node %d votes for %s in term %d, but its flash holds a vote for %s"
-            facts = (node.id, spell(candidate), term, spell(durable.vote))
+            facts = (node.id, format_identity(candidate), term, format_identity(durable.vote))
             self.broken("durable before sent", template, *facts)
 
     def holders(self, index, term):

@@ -180,7 +180,7 @@ class Endurance:
         """Write once from each node whose links are intact, and require every write to commit."""
         world = self.world
         proposals = [
-            world.propose(node.id, self._workload.sure_command(-len(world.proposals)))
+            world.propose(node.id, self._workload.unconditional_command(-len(world.proposals)))
             for node in world.alive()
             if node.id not in self._one_way
         ]

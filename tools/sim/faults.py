@@ -524,7 +524,7 @@ def _committed_everywhere(world):
             leader = world.leader()
             if leader is None:
                 return False
-            command = workload.sure_command(_LAST_VALUES + len(tries))
+            command = workload.unconditional_command(_LAST_VALUES + len(tries))
             tries.append(world.propose(leader, command))
         return tries[-1].code == COMMITTED and world.checks.all_equal()
 

@@ -120,7 +120,7 @@ class MemoryBroker:
     def unacknowledged(self) -> int:
         return len(self._unacked)
 
-    def in_hand(self):
+    def unacked_writes(self):
         """Return the number of writes that the node has read but not yet acknowledged."""
         return len(self._unacked) - self._connection().count_unread(b"/set")
 

@@ -123,7 +123,7 @@ class _New:
         self._contents[self._name] = bytes(self._data)
 
 
-class MemoryNumbers:
+class MemoryIntegers:
     """A fake `firmware.storage.nvs.NvsIntegers`."""
 
     def __init__(self):
@@ -143,7 +143,7 @@ class MemoryIdentity:
     def __init__(self, chip, joined=False):
         self.chip = chip
         self.joined = joined
-        self.numbers = MemoryNumbers()
+        self.numbers = MemoryIntegers()
 
     def has_joined(self):
         return self.joined

@@ -283,10 +283,10 @@ class SimulatedNode:
         self._paused_us = None  # when the processor stalled, if it did since the last step
         self._stale_us = None  # in the step after a stall: the outdated time that the driver sees
         if joined:
-            self.give_birth(self.open_storage())
+            self.initialize_journal(self.open_storage())
             self.identity.mark_joined()
 
-    def give_birth(self, storage):
+    def initialize_journal(self, storage):
         """Write the node's identity and an empty log to the journal on `storage`."""
         journal = Journal(storage)
         journal.recover()
@@ -494,7 +494,7 @@ class SimulatedNode:
         return None
 
     def _take(self, take, message, length, now_ms):
-        self.world.checks.takes(self, self._raw, message)
+        self.world.checks.check_accepted(self, self._raw, message)
         take(message, length, now_ms)
 
     def counts(self):

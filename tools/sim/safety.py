@@ -6,7 +6,7 @@ inspects a core after each step, and compares each committed entry only once.
 
 from collections import Counter
 
-from raftnow.host_ui.model.trace_checker import spell
+from raftnow.host_ui.model.trace_checker import format_identity
 from raftnow.raft import membership
 from raftnow.raft.core import Raft
 from raftnow.raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER
@@ -165,7 +165,9 @@ class SafetyChecks:
             template = (
                 "node %d holds a configuration at index %d that changes the voters %s at once"
             )
-            self.broken("membership", template, node_id, index, [spell(who) for who in changed])
+            self.broken(
+                "membership", template, node_id, index, [format_identity(who) for who in changed]
+            )
 
     def _complete(self, node_id, raft, index):
         """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
@@ -194,7 +196,7 @@ class SafetyChecks:
                 break
         else:
             template = "node %d commits entry %d of term %d, which is on the flash of %s only"
-            facts = (node_id, index, entry[0], ", ".join(map(spell, holders)) or "nobody")
+            facts = (node_id, index, entry[0], ", ".join(map(format_identity, holders)) or "nobody")
             self.broken("durable majority", template, *facts)
         self.committed.append(entry)
         self.committed_in.append(raft.term)

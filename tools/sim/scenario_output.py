@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from itertools import groupby
 
 from raftnow.host_ui.model import frames
-from raftnow.host_ui.model.trace_checker import spell
+from raftnow.host_ui.model.trace_checker import format_identity
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -209,8 +209,8 @@ def _together(label):
 
 
 def _spelled(configuration):
-    voters = " ".join(map(spell, configuration.voters))
-    learners = " ".join(map(spell, configuration.learners))
+    voters = " ".join(map(format_identity, configuration.voters))
+    learners = " ".join(map(format_identity, configuration.learners))
     return voters + (" [%s]" % learners if learners else "") or "nobody"
 
 

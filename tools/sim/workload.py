@@ -41,6 +41,6 @@ class Workload:
             return set_command(key, ("%d " % value * STRING_MAX_BYTES)[:STRING_MAX_BYTES])
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
-    def sure_command(self, value):
+    def unconditional_command(self, value):
         """Return a command that is never rejected, whatever the store contains."""
         return delete_command("nothing %d" % value)

@@ -168,7 +168,7 @@ class World(Actions):
         """Return the running nodes."""
         return [node for node in self.nodes.values() if node.alive]
 
-    def is_rested(self):
+    def is_quiescent(self):
         """Return True if no node is busy or has flash sectors left to erase."""
         return not any(
             node.busy_until_us > self.now_us or node.running.journal.storage.dirty
@@ -355,7 +355,7 @@ class World(Actions):
     def _sent(self, number, frame, mac):
         self._note(b"sent", number, frame)
         self.sent.append(frame)
-        self.checks.leaves(frame)
+        self.checks.record_sent(frame)
         if self.on_frame is not None:
             self.on_frame(frame)
         self._await_air(self.air.submit(self.now_us, mac, len(frame), frame))

@@ -91,7 +91,7 @@ def _count(timer, run):
 
 def memory_left():
     """Return the bytes that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi."""
-    for most, left in heap.LEAPS:
+    for most, left in heap.GROWTH_STEPS:
         if _heap_in_use() > most:
             gc.collect()
         if _heap_in_use() <= most:

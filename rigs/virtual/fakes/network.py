@@ -28,7 +28,7 @@ STAT_WRONG_PASSWORD = 202
 
 _SCAN_MS = 120  # per channel
 _JOIN_MS = 700  # time to associate and get an IP address
-_REFUSE_MS = 3000  # timeout of a handshake that the router abandons
+_HANDSHAKE_TIMEOUT_MS = 3000  # timeout of a handshake that the router abandons
 _NOWHERE = ("0.0.0.0", "0.0.0.0", "0.0.0.0", "0.0.0.0")
 
 
@@ -184,7 +184,7 @@ class WLAN:
                 router["rejection"] or router["key"] != self._wanted[1] and STAT_WRONG_PASSWORD
             )
             passed_ms -= router["channel"] * _SCAN_MS
-            if rejection and passed_ms >= _REFUSE_MS:
+            if rejection and passed_ms >= _HANDSHAKE_TIMEOUT_MS:
                 self._fail(rejection)
             elif not rejection and passed_ms >= _JOIN_MS:
                 self._status = STAT_GOT_IP
