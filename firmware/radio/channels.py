@@ -216,7 +216,7 @@ class Channels:
             if is_of_node and message.data == self._asked and message.index >= self._index:
                 # This reply makes ours redundant. It can be a replay only if the DISCOVER is one.
                 self._asked = None
-            # A challenge makes other nodes respond, so send one only if the outcome matters.
+            # A challenge makes other nodes respond, so send one only if the result matters.
             matters = not is_of_node or message.channel != self.home
             peers = self._peers
             if peers.drop_reason(message, now_ms, matters) is None:

@@ -185,7 +185,7 @@ async function teach({ examples, lessons }) {
     keep();
   };
   const keep = () => {
-    $("stranger").hidden = true;
+    $("untrusted-app").hidden = true;
     localStorage.setItem("app", text.value);
   };
   text.oninput = keep;
@@ -216,7 +216,7 @@ async function teach({ examples, lessons }) {
   );
   if (asked.has("app")) {
     text.value = await unpacked(asked.get("app"));
-    $("stranger").hidden = false;
+    $("untrusted-app").hidden = false;
     choosePanel("app");
   } else if (asked.has("lesson")) sendCommand("lesson", asked.get("lesson"));
 }

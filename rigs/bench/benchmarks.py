@@ -93,12 +93,12 @@ def _yardstick_us(cluster, nodes):
     cost = {name: part.us for name, part in TABLE.items()}
     write_us = 2 * cost["program"] + (cluster.lengths[APPEND] - 50) * cost["byte"]
     data_us = cost["encode"] + cost["entry"] + cluster.air_us(APPEND)
-    hear_us = cost["decode"] + cost["entry"] + cost["handle"]
+    receive_us = cost["decode"] + cost["entry"] + cost["handle"]
     ack_us = cost["encode"] + cluster.air_us(ACK)
     read_us = max(cost["decode"] + cost["handle"], cluster.air_us(ACK))
     core_us = cost["own"] + cost["core"] + cost["command"] + 3 * cost["work"]
     acks = min(nodes, VOTERS_MAX) // 2
-    return data_us + hear_us + write_us + ack_us + acks * read_us + core_us
+    return data_us + receive_us + write_us + ack_us + acks * read_us + core_us
 
 
 def throughput(offered=(25, 50, 100, 200, 400, 800, 1600), seconds=5, nodes=5):

@@ -56,7 +56,7 @@ class BenchCluster:
         self.mbits = MBITS[world.nodes[1].rate]
         self._written = 0
         self.last_us = {}  # node id -> when it last passed a frame to the radio
-        world.add_listener(self._heard)
+        world.add_listener(self._on_overheard)
         self.lengths = {}  # frame type -> longest length seen
         self.wait(world.leader)
         self.first_leader_ms = world.now_ms  # all nodes are switched on at 0
@@ -73,7 +73,7 @@ class BenchCluster:
         leader = self.world.leader()
         return self.world.nodes[leader].raft.configuration.members if leader else ()
 
-    def _heard(self, frame):
+    def _on_overheard(self, frame):
         self.last_us[frame[4]] = self.world.now_us
         kind = frame[1]
         self.lengths[kind] = max(self.lengths.get(kind, 0), len(frame))

@@ -37,7 +37,7 @@ def layouts(minutes=60):
 def _watch(name, minutes):
     world, acks = World(1), 0
 
-    def hear(frame):
+    def overhear(frame):
         nonlocal acks
         acks += frame[1] == ACK
 
@@ -45,7 +45,7 @@ def _watch(name, minutes):
     LAYOUTS[name](world)
     world.run(_SETTLE_MS)
     led = len(world.checks.leaders)
-    world.add_listener(hear)
+    world.add_listener(overhear)
     world.run(60_000 * minutes)
     return {
         "layout": name,

@@ -89,8 +89,10 @@ def wait(condition, what):
 def write(window, key, value):
     """Submit a write through a follower with the form, and wait until all nodes show it."""
     form, model = window.form, window.model
-    heard = [node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])]
-    follower = next(node for node in heard if node != model.leader())
+    reachable = [
+        node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])
+    ]
+    follower = next(node for node in reachable if node != model.leader())
     for field, text in ((form.node, follower), (form.key, key), (form.value, value)):
         QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
         field.clear()
@@ -102,7 +104,7 @@ def write(window, key, value):
         wait(lambda: form.command.finished, "the second result")
     if form.command.state != "committed":
         raise ScreenshotError(form.command.text)
-    columns = [model.node_ids().index(node) for node in heard]
+    columns = [model.node_ids().index(node) for node in reachable]
     wait(lambda: {shown(window, key)[at] for at in columns} == {str(value)}, "all columns")
     pause(1200)
 

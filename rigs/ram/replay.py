@@ -45,7 +45,7 @@ class _Chip:
         self.frames = [bytearray(_FRAME) for _ in range(_WAITING)]
         self.lengths = [0] * _WAITING
         self.first = self.count = 0
-        self.heard = self.sent_ever = 0
+        self.received = self.sent_ever = 0
         self.sent = 0  # frames sent in this iteration
         self.spent = 0  # bytes of garbage from the fakes in this iteration
 
@@ -92,7 +92,7 @@ class ESPNow:
         slot[2] = -60
         chip.first += 1
         chip.count -= 1
-        chip.heard += 1
+        chip.received += 1
         return length
 
     def any(self):
@@ -103,7 +103,7 @@ class ESPNow:
         chip.sent_ever += 1
 
     def stats(self):
-        return (chip.sent_ever, chip.sent_ever, 0, chip.heard + chip.count, 0)
+        return (chip.sent_ever, chip.sent_ever, 0, chip.received + chip.count, 0)
 
 
 class NVS:
@@ -248,7 +248,7 @@ def replay_step(node):
         if line is None:
             end(node)
         take(line)
-        heard = chip.count
+        received = chip.count
         command = unhexlify(line["command"]) if "command" in line else None
         start = gc.mem_alloc()
         if command is None:
@@ -259,7 +259,7 @@ def replay_step(node):
         if chip.draws or chip.count or chip.sent != line["sent"]:
             raise ValueError("this node behaves differently from the simulator")
         _rest(node.driver.journal.storage)
-        tell(phase=line.get("phase"), used=used, left=left, frames=[heard, chip.sent])
+        tell(phase=line.get("phase"), used=used, left=left, frames=[received, chip.sent])
         if command is None:
             return
 

@@ -119,9 +119,9 @@ class AirProcess:
         self._air.submit(now_us(), src, len(payload), (address, serial, payload))
 
     def _deliver(self):
-        for at_us, sent, heard, done in self._air.advance(now_us()):
+        for at_us, sent, receivers, done in self._air.advance(now_us()):
             address, serial, payload = sent.token
-            for receiver, rssi in heard:
+            for receiver, rssi in receivers:
                 frame = airlink.pack_frame(at_us, rssi, sent.sender.mac, payload)
                 self._post(self._boards[receiver], frame)
             if done:

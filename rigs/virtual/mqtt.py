@@ -115,9 +115,9 @@ class MqttUser(MqttClient):
         """Receive messages from the broker for `seconds`."""
         end = time.monotonic() + seconds
         while True:
-            heard = self.poll(self._now_ms())
-            if heard is not None:
-                topic, data, _ = heard
+            received = self.poll(self._now_ms())
+            if received is not None:
+                topic, data, _ = received
                 self.told.setdefault(topic.removeprefix(self._base), []).append(data.decode())
             elif time.monotonic() >= end:
                 return
@@ -152,8 +152,8 @@ class _Log:
         self._entries = {}  # index: (term, commands)
         self.term = 0
 
-    def observe(self, heard):
-        message = heard.message
+    def observe(self, received):
+        message = received.message
         if message is None or message.type != APPEND:
             return
         self.term = max(self.term, message.term)

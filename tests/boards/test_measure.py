@@ -41,7 +41,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
         assert erased_us >= ERASE_US
     slow, *faster = [took_ms for took_ms, *_ in radio.values()]
     assert slow >= 200 * airtime_us(100) // 1000 and min(faster) < slow
-    assert sum(heard for _, heard, *_ in radio.values()) > 1000
+    assert sum(received for _, received, *_ in radio.values()) > 1000
 
 
 def test_power_cut_during_a_measurement_preserves_the_journal():

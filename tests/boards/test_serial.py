@@ -99,9 +99,9 @@ def test_truncated_response_is_reported(boards, monkeypatch):
     with SerialBoard(boards.port("board")) as board:
         board.stop()
         with monkeypatch.context() as patch:
-            heard = [b"R\x01"]  # and then nothing more
+            received = [b"R\x01"]  # and then nothing more
             patch.setattr(
-                board._transport.serial, "read", lambda size=1: heard.pop() if heard else b""
+                board._transport.serial, "read", lambda size=1: received.pop() if received else b""
             )
             patch.setattr(board._transport, "read_until", lambda *_, **__: b">")
             with pytest.raises(BoardError, match="stopped answering: try again"):
@@ -150,12 +150,12 @@ def test_blank_chip_is_probed_only_once():
     """Its ROM reports that there is no bootable image."""
     chip, port = pty.openpty()
     tty.setraw(port)
-    heard, is_over = [], threading.Event()
+    received, is_over = [], threading.Event()
 
     def start():
         while not is_over.is_set():
             if select.select([chip], [], [], 0.05)[0]:
-                heard.append(os.read(chip, 100))
+                received.append(os.read(chip, 100))
                 os.write(chip, b"invalid header: 0xffffffff\r\n")
 
     rom = threading.Thread(target=start)
@@ -166,4 +166,4 @@ def test_blank_chip_is_probed_only_once():
     finally:
         is_over.set()
         rom.join()
-    assert b"".join(heard).count(b"\x01") == 1
+    assert b"".join(received).count(b"\x01") == 1

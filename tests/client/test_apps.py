@@ -258,11 +258,11 @@ def test_replayed_and_forged_chunks_install_no_app(make_testbed):
         assert testbed.run(500, testbed.is_one)
         sent.append([frame for frame in testbed.from_client if frame[1] == APP_CHUNK])
         testbed.from_client.clear()
-    stranger = Client(
+    outsider = Client(
         "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
     )
-    stranger.send_app_chunk(number_of(old), old, 0, testbed.now_ms)
-    forged = stranger.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
+    outsider.send_app_chunk(number_of(old), old, 0, testbed.now_ms)
+    forged = outsider.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
     for number in testbed.nodes:
         app_files.remove(testbed[number].files, number_of(old))
         testbed.boot(number)  # after a restart, it knows no peers

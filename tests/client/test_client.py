@@ -517,17 +517,17 @@ def test_frames_that_are_two_seconds_late_are_ignored():
     client, node = make_client(skips_handshake=False), FakeNode(3)
     node.ahead_ms = 777_000
 
-    def hears(term, said_ms, now_ms):
+    def receives(term, said_ms, now_ms):
         node.codec.now_ms = said_ms + node.ahead_ms
         client.datagram(node.says(APPEND, EVERYONE, term=term), now_ms)
 
-    hears(1, 100, 100)
+    receives(1, 100, 100)
     (question,) = sent(client)
     assert question.type == HELLO and question.dst == 3 and client.leader is None
     client.datagram(node.greets(client, 110, False), 115)
-    hears(1, 5000, 6900)
+    receives(1, 5000, 6900)
     assert client.leader == (1, 3), "the network may be slow"
-    hears(2, 8000, 10_100)
+    receives(2, 8000, 10_100)
     assert client.leader == (1, 3), "but not that slow"
 
 

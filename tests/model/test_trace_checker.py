@@ -261,10 +261,10 @@ def test_faults_alone_cause_no_alarm(seed, until_ms):
     codec = Codec(cluster_hash(config.cluster), SecretRing(config.secret), 0, 0)
     checker = TraceChecker()
 
-    def hear(frame):
+    def overhear(frame):
         checker.take(ReceivedFrame.by(codec, world.now_us // 1000, frame))
 
-    world.on_frame = hear
+    world.on_frame = overhear
     world.run_until(until_ms)
     assert checker.frames > 100 and not checker.alarms
 

@@ -89,16 +89,16 @@ def test_throttled_follower_delays_its_read_request():
 def test_overdue_reads_share_one_retry_rate():
     """At the lowest data rate, retries used to congest the channel and crowd out the answers."""
     network = written()
-    heard = []
-    network.members[1].reads.on_read = heard.append
+    received = []
+    network.members[1].reads.on_read = received.append
     for _ in range(CAPACITY):
         start_read(network, 3)
     for ms in range(0, 1200, 10):
         if ms == 200:
-            assert len(heard) == 2 * CAPACITY, "each is repeated soon: it may have been lost"
+            assert len(received) == 2 * CAPACITY, "each is repeated soon: it may have been lost"
         network.tick(10)
         network.settle()
-    assert len(heard) <= 2 * CAPACITY + 1000 // RESEND_MS
+    assert len(received) <= 2 * CAPACITY + 1000 // RESEND_MS
 
 
 def test_single_voter_reads_without_sending():
@@ -192,9 +192,10 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
         network.join(1, node_id)
     network.isolate(1, 4, 5)
     answers = start_read(network, 1)
-    heard_ms = network.now_ms
+    received_ms = network.now_ms
     while (
-        network[1].role == LEADER and network.now_ms < heard_ms + 2 * network[1].settings.quorum_ms
+        network[1].role == LEADER
+        and network.now_ms < received_ms + 2 * network[1].settings.quorum_ms
     ):
         network.run_heartbeats(1, 1)
     assert answers in ([], [(NO_LEADER, 5)]) and network[1].role == FOLLOWER

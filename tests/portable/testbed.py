@@ -274,10 +274,10 @@ class Testbed:
         data = b""
         for number in answers:
             node = self.nodes[number]
-            heard = make_message(
+            received = make_message(
                 HELLO, node.config.id, epoch=node.driver.codec.epoch, seq=self.now_ms
             )
-            data += echo(heard, False)
+            data += echo(received, False)
         fields = {"dst": dst, "state": state, "chip": chip, "data": data}
         return self.made(HELLO, src, incarnation, **fields)
 

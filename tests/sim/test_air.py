@@ -209,10 +209,10 @@ def test_signals_get_weaker_with_distance_and_each_rate_has_its_range():
         for mac in (A, B):
             air.station(mac, rate=rate)
         metres = 10 ** ((20 - 40 - row.dbm) / 30)
-        for share, hears in ((0.9, True), (1.1, False)):
+        for share, receives in ((0.9, True), (1.1, False)):
             air.place(B, (metres * share, 0))
             deliveries = receivers_of(air, A, 10**8 * number + round(10**7 * share))
-            assert (B in deliveries) == hears, rate
+            assert (B in deliveries) == receives, rate
 
 
 # Link faults.

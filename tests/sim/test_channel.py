@@ -164,16 +164,18 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     table, message = Neighbours(), Message()
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
 
-    def hear(frame):
+    def overhear(frame):
         if world.nodes[frame[4]].channel == 1:
             assert codec.decode(frame, len(frame), message) is None
             table.note(message, -50)
 
-    world.add_listener(hear)
+    world.add_listener(overhear)
     world.run(10_000)
-    heard = decode(table.encode())
+    overheard = decode(table.encode())
     # A last ack may be in flight when a node leaves the channel.
-    assert len(heard) == 5 and max(missed for _, _, missed in heard.values()) <= 1, heard
+    assert len(overheard) == 5 and max(missed for _, _, missed in overheard.values()) <= 1, (
+        overheard
+    )
 
 
 def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
@@ -196,8 +198,8 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
 def test_only_a_holder_of_the_secret_can_move_a_cluster():
     """An attacker replays all frames, and sends some with a different secret."""
     world = led(3)
-    heard = []
-    world.add_listener(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and heard.append(frame))
+    overheard = []
+    world.add_listener(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and overheard.append(frame))
     collector = FakeCollector(world, 9)
     all_on(world, 9, 60000)
     collector.on = False
@@ -208,10 +210,10 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
     for channel in (9, 3, 4):
         attacker.move(channel)
         for _ in range(1000):
-            attacker.send(heard[world.events % len(heard)])
+            attacker.send(overheard[world.events % len(overheard)])
             world.run(20)
     assert {node.driver.channels.home for node in world.alive()} == {3}
-    assert len(heard) > 20 and world.leader()
+    assert len(overheard) > 20 and world.leader()
 
 
 def test_discover_is_answered_immediately():

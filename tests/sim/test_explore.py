@@ -27,8 +27,8 @@ def states_of(budget, steps):
     dice = Random(1)
     for _ in range(steps):
         actions = explored.actions(state)
-        heard = [action for action in actions if action[0] == "deliver"]
-        action = dice.choice(heard if heard and dice.random() < 0.9 else actions)
+        deliveries = [action for action in actions if action[0] == "deliver"]
+        action = dice.choice(deliveries if deliveries and dice.random() < 0.9 else actions)
         state = load(dump(explored.successors(state, action)[0][1]))
         yield explored, state
 

@@ -350,23 +350,25 @@ async def main(cluster):
 SAID = "app.py line 7 blocked this node for a second and was stopped: use await asyncio.sleep"
 
 
-def is_ack_of(node, heard):
-    message = heard.message
+def is_ack_of(node, received):
+    message = received.message
     return message is not None and (message.type, message.src) == (ACK, node)
 
 
 def test_an_app_that_blocks_for_long_is_stopped():
     with ClusterWithApp(BLOCKS) as running:
-        heard = []
-        with Link.to(running.cluster, heard.append) as link:
+        received = []
+        with Link.to(running.cluster, received.append) as link:
             leader = link.wait_leader(WAIT_S)
             link.set(leader, 0, leader, WAIT_S)
             running.wait_for(leader, "BLOCKS")
             began_ms = clock_ms()
             running.wait_for(leader, SAID)
             assert clock_ms() - began_ms < 1000
-            stopped = len(heard)
-            assert link.run(lambda: any(is_ack_of(leader, one) for one in heard[stopped:]), WAIT_S)
+            stopped = len(received)
+            assert link.run(
+                lambda: any(is_ack_of(leader, one) for one in received[stopped:]), WAIT_S
+            )
             assert clock_ms() - began_ms < 2000
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
         problems = [problem["what"] for problem in collect(running.cluster)["problems"]]

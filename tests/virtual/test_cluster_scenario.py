@@ -108,9 +108,9 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
         committed(link, link.wait_leader(WAIT_S), n % 5, 1000 + n)
     chunks = []
 
-    def count(heard):
-        if heard.message is not None and heard.message.type == SNAPSHOT:
-            chunks.append(heard.message.dst)
+    def count(received):
+        if received.message is not None and received.message.type == SNAPSHOT:
+            chunks.append(received.message.dst)
 
     link._on_frame = count
     demo.boards.start(demo.board(sleeper))

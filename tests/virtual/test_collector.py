@@ -180,9 +180,9 @@ def test_clients_receive_frames_from_other_clients(air):
     member = network.subscribe(at_member)[0]
     network.subscribe(at_other)
     reply = network.deliver((member.send(heartbeat), at_member))
-    heard = {a: protocol.read_frames(d) for d, a in reply if d[3] == protocol.FRAMES}
-    assert [frame for _, _, _, frame in heard[at_other][1]] == [heartbeat]
-    assert heard[at_member] == (heard[at_other][0], []), (
+    received = {a: protocol.read_frames(d) for d, a in reply if d[3] == protocol.FRAMES}
+    assert [frame for _, _, _, frame in received[at_other][1]] == [heartbeat]
+    assert received[at_member] == (received[at_other][0], []), (
         "it does not get its own frame, and sees no gap"
     )
 

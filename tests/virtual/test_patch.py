@@ -41,10 +41,12 @@ class PatchSite(VirtualCluster):
     def boots(self):
         return [self.boards.boots(self.board(node)) for node in NODES]
 
-    def mended(self):
-        """Return the nodes that have printed MENDED since their last boot."""
+    def patched_nodes(self):
+        """Return the nodes that have printed PATCH_IS_ACTIVE since their last boot."""
         texts = {node: self.boards.log(self.board(node)).read_bytes() for node in NODES}
-        return [node for node in NODES if b"MENDED" in texts[node].split(b"raftnow: role")[-1]]
+        return [
+            node for node in NODES if b"PATCH_IS_ACTIVE" in texts[node].split(b"raftnow: role")[-1]
+        ]
 
     def restart(self, node):
         size = self.boards.log(self.board(node)).stat().st_size
@@ -56,9 +58,12 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
     steps = []
     with PatchSite(tmp_path) as site, Link.to(site.cluster) as link:
         link.wait_leader(WAIT_S)
-        good, bad = site.changed("good", "print('MENDED')"), site.changed("bad", "self.none()")
+        good, bad = (
+            site.changed("good", "print('PATCH_IS_ACTIVE')"),
+            site.changed("bad", "self.none()"),
+        )
         patch.update(link, steps.append, good)
-        assert site.mended() == [1, 2, 3] and site.boots() == [2, 2, 2]
+        assert site.patched_nodes() == [1, 2, 3] and site.boots() == [2, 2, 2]
         assert sum("transferring leadership" in step for step in steps) == 1
 
         with pytest.raises(BoardError, match="node . fails with this patch, and runs without it"):
@@ -66,22 +71,22 @@ def test_a_patch_is_used_until_it_fails_or_the_firmware_changes(tmp_path):
         boots = site.boots()
         assert sorted(boots) == [2, 2, 6], "three failed boots, and the others are untouched"
         tried = NODES[boots.index(6)]
-        assert tried not in site.mended()
+        assert tried not in site.patched_nodes()
         link.run(lambda: False, 1)
         site.restart(tried)
-        assert site.mended() == [1, 2, 3], "the previous patch is restored"
+        assert site.patched_nodes() == [1, 2, 3], "the previous patch is restored"
 
         with SerialBoard(site.boards.port(site.board(tried))) as board:
             assert provision.identify(board).patch > 0
         site.boards.flash(site.board(tried), modules(site.changed("other", "pass")))
         site.restart(tried)
-        assert tried not in site.mended(), "the patch was built for other firmware"
+        assert tried not in site.patched_nodes(), "the patch was built for other firmware"
         with pytest.raises(BoardError, match="not all boards have the same firmware"):
             patch.update(link, steps.append)
         site.boards.flash(site.board(tried), modules())
         site.restart(tried)
         patch.update(link, steps.append)
-        assert site.mended() == [], "the sources match the frozen modules"
+        assert site.patched_nodes() == [], "the sources match the frozen modules"
 
 
 def test_patch_that_prevents_finding_a_leader_is_abandoned(tmp_path):

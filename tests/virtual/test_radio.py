@@ -175,13 +175,13 @@ def test_many_senders_do_not_fill_the_memory():
 
 def test_a_foreign_board_at_full_rate_does_no_harm_and_is_counted():
     """It sends random bytes, frames with a wrong length or tag, and a replayed frame."""
-    heard = []
+    received = []
     with VirtualCluster("intruder", nodes=3) as demo:
-        with Link.to(demo.cluster, lambda one: heard.append(one.frame)) as link:
+        with Link.to(demo.cluster, lambda one: received.append(one.frame)) as link:
             link.wait_leader(WAIT_S)
             link.run(lambda: False, 1)
             before = link.client.leader
-            real = [frame for frame in heard if frame[5] == EVERYONE][-1]  # a broadcast
+            real = [frame for frame in received if frame[5] == EVERYONE][-1]  # a broadcast
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
             with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003) as sent:

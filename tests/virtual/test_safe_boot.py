@@ -58,7 +58,7 @@ def log(boards):
     return boards.read_file("board", LOG).decode()
 
 
-def mended(boards, files=None):
+def repair_and_restart(boards, files=None):
     """Repair the firmware and `files`, and check that the board runs after a restart."""
     boards.flash("board", modules())
     boards.write_files("board", files or {})
@@ -110,7 +110,7 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     assert entries.count(why) >= CRASHES_MAX
     for n, cause in enumerate(["power on"] + ["reset"] * (CRASHES_MAX - 1), 1):
         assert "start %d, " % n in entries and "after %s: " % cause in entries
-    mended(boards)
+    repair_and_restart(boards)
 
 
 def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
@@ -143,7 +143,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     assert boards.ask("board", "safe_mode") == "True\n", "boot.py ran to completion"
     boards.kill("board")
     assert why in boards.read_file("board", "boot.log").decode()
-    mended(boards)
+    repair_and_restart(boards)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_a_broken_config_stays_at_the_prompt(boards, config, says):
     assert "raftnow: config: " + says in prompt(boards)
     assert boards.boots("board") == 1
     assert "config: " in log(boards)
-    mended(boards, {"/config.json": good})
+    repair_and_restart(boards, {"/config.json": good})
 
 
 @pytest.mark.parametrize("is_log_there", [True, False])
@@ -260,7 +260,7 @@ def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
         len(re.findall("after watchdog: the watchdog has restarted the board", entries))
         == CRASHES_MAX
     )
-    mended(boards)
+    repair_and_restart(boards)
 
 
 def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):

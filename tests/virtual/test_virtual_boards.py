@@ -236,27 +236,27 @@ def radio_boards(boards, n):
         boards.wait_for(name, ">>> ")
 
 
-def check_heard(boards, sender, message, *by):
+def check_received(boards, sender, message, *by):
     """Check that exactly the boards in `by` receive a broadcast from `sender`."""
     boards.ask(sender, "e.send(b'\\xff' * 6, %r)" % message)
 
-    def hears(name):
+    def receives(name):
         return repr(message) in boards.ask(name, "e.recv(0)")
 
     for name in by:
-        eventually(lambda name=name: hears(name))
+        eventually(lambda name=name: receives(name))
     time.sleep(0 if by else 0.1)
-    assert not any(hears(name) for name in boards.names if name not in by)
+    assert not any(receives(name) for name in boards.names if name not in by)
 
 
 def test_frames_are_delivered_only_within_a_partition(boards):
     radio_boards(boards, 3)
-    check_heard(boards, "n0", b"all", "n1", "n2")
+    check_received(boards, "n0", b"all", "n1", "n2")
     boards.air.partition([["n0", "n1"], ["n2"]])
-    check_heard(boards, "n0", b"part", "n1")
-    check_heard(boards, "n2", b"alone")
+    check_received(boards, "n0", b"part", "n1")
+    check_received(boards, "n2", b"alone")
     boards.air.heal()
-    check_heard(boards, "n0", b"again", "n1", "n2")
+    check_received(boards, "n0", b"again", "n1", "n2")
     with pytest.raises(VirtualBoardError, match="nobody"):
         boards.air.partition([["nobody"]])
     with pytest.raises(VirtualBoardError, match="probability"):

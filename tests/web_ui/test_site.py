@@ -66,11 +66,11 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     assert "contains an app" in page.text_content("#brought")
     page.click("#begin")
     leader(page)
-    assert "täglich" in page.input_value("#source") and page.is_visible("#stranger")
+    assert "täglich" in page.input_value("#source") and page.is_visible("#untrusted-app")
     assert page.text_content("#printed") == ""
     page.click("#run")
     page.get_by_text("täglich 3").wait_for()
-    assert not page.is_visible("#stranger")
+    assert not page.is_visible("#untrusted-app")
 
 
 def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):

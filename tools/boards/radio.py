@@ -29,9 +29,9 @@ def listen(cluster, seconds: float = LISTEN_S):
     """
     used_us = 0
 
-    def count(heard):
+    def count(received):
         nonlocal used_us
-        used_us += airtime_us(len(heard.frame), cluster.rate)
+        used_us += airtime_us(len(received.frame), cluster.rate)
 
     with Link.to(cluster, count) as link:
         nodes = link.present()
@@ -54,15 +54,17 @@ def _table(link, node):
 
 def _links(to, before, after, nodes):
     """Yield (from, to, dBm, loss) for node `to`, from two readings of its neighbour table."""
-    for sender, (rssi, heard, missed) in (after or {}).items():
+    for sender, (rssi, received, missed) in (after or {}).items():
         if sender not in nodes:
             continue
-        _, heard_before, missed_before = (before or {}).get(sender, (0, 0, 0))
-        if heard < heard_before:
-            heard_before = missed_before = 0  # the node has restarted, or its counter has wrapped
-        heard -= heard_before
+        _, received_before, missed_before = (before or {}).get(sender, (0, 0, 0))
+        if received < received_before:
+            received_before = missed_before = (
+                0  # the node has restarted, or its counter has wrapped
+            )
+        received -= received_before
         missed = max(0, missed - missed_before)
-        loss = round(missed / (heard + missed), 3) if heard + missed >= FRAMES_MIN else None
+        loss = round(missed / (received + missed), 3) if received + missed >= FRAMES_MIN else None
         yield sender, to, rssi, loss
 
 

@@ -60,9 +60,9 @@ def examine(cluster):
 def _examine(cluster):
     logs = {}
 
-    def take(heard):
-        message = heard.message
-        if message is not None and message.type == STATUS and not heard.ours:
+    def take(received):
+        message = received.message
+        if message is not None and message.type == STATUS and not received.ours:
             logs[message.src] = message.last_term, message.last_index
 
     with Link.to(cluster, take) as link:
@@ -77,10 +77,10 @@ def _examine(cluster):
     if members is None:
         raise BoardError("node %d does not answer any more: try again" % newest)
     voters = [member for member, _, role, _ in members if role == VOTER]
-    heard = [node for node in voters if node in logs]
-    if len(heard) > len(voters) // 2:
+    reachable = [node for node in voters if node in logs]
+    if len(reachable) > len(voters) // 2:
         text = "%d of %d voters answer, enough for a leader: wait, or move them closer together"
-        raise BoardError(text % (len(heard), len(voters)))
+        raise BoardError(text % (len(reachable), len(voters)))
     if not logs[newest][1]:
         raise BoardError("the remaining nodes have no data: create a new cluster")
     seed = next((m[0], m[1], m[3]) for m in members if m[0] == newest)

@@ -36,8 +36,8 @@ def _proof_ages_ms(node) -> list[int]:
 
 
 def _has_given_up_collector(node) -> bool:
-    heard_ms = node.driver.channels._collector_ms
-    return heard_ms is not None and node.clock_ms() - heard_ms >= channels._FORGOTTEN_MS
+    received_ms = node.driver.channels._collector_ms
+    return received_ms is not None and node.clock_ms() - received_ms >= channels._FORGOTTEN_MS
 
 
 # Report names of the simulated firmware's timers that last a minute or more.

@@ -34,8 +34,9 @@ def found(name):
 
 
 def perform(name):
-    """Run the scenario `name` and return its frames and events, as `Scenario.heard` does."""
-    return Scenario(found(name)).heard()
+    """Run the scenario `name` and return its frames and events, as `Scenario.frames_and_events`
+    does."""
+    return Scenario(found(name)).frames_and_events()
 
 
 class Scenario:
@@ -100,7 +101,7 @@ class Scenario:
         """Update the expected output in the file. On ScenarioError, the file is unchanged."""
         self.path.write_text(self.played())
 
-    def heard(self):
+    def frames_and_events(self):
         """Run the scenario and record it.
 
         Returns:

@@ -135,9 +135,9 @@ class _ESPNow(io.IOBase):
         self._rxbuf = 2 * (_PACKET + MAX_DATA_LEN)
         self._peers = []
         self._sent = self._answered = 0
-        self._heard = self._dropped = 0
+        self._rx_packets = self._dropped = 0
         self._arrived = 0
-        self._pieces = None  # the remainder of a partially written frame
+        self._partial_frame = None  # the remainder of a partially written frame
         self._sizes = deque((), _QUEUE_MAX)  # bytes held by each queued frame
         self._memory = 0  # free bytes, as measured at _looked_ms
         self._looked_ms = None
@@ -163,7 +163,7 @@ class _ESPNow(io.IOBase):
                 self._buffer = bytearray()
                 self._buffer_bytes = self._rxbuf
             else:
-                self._buffer = self._pieces = None
+                self._buffer = self._partial_frame = None
                 self._peers.clear()
                 self._sent = self._answered
                 self._answered_serial = self._serial
@@ -183,7 +183,7 @@ class _ESPNow(io.IOBase):
 
     def stats(self):
         self._drain()
-        return self._sent, self._answered, 0, self._heard, self._dropped
+        return self._sent, self._answered, 0, self._rx_packets, self._dropped
 
     def _check_driver(self):
         if not network.driver.interfaces:
@@ -272,9 +272,9 @@ class _ESPNow(io.IOBase):
 
     def _drain(self):
         """Put all frames that have arrived into the buffer, as the Wi-Fi task does."""
-        if self._pieces is not None:
-            self._finish(*self._pieces)
-        while self._pieces is None:  # otherwise the other core is still writing a frame
+        if self._partial_frame is not None:
+            self._finish(*self._partial_frame)
+        while self._partial_frame is None:  # otherwise the other core is still writing a frame
             datagram = _chip.link.receive()
             if not datagram:
                 return
@@ -295,18 +295,18 @@ class _ESPNow(io.IOBase):
         # The v1 length field has 8 bits, so a longer v2 frame corrupts the buffer.
         length &= 0xFFFF if _V2 else 0xFF
         self._buffer.extend(struct.pack(_LAYOUT, _MAGIC, length, ms, rssi))
-        pieces = memoryview(frame)[airlink.FRAME_HEADER - ADDR_LEN :], missing
+        partial_frame = memoryview(frame)[airlink.FRAME_HEADER - ADDR_LEN :], missing
         self._arrived += 1
         if _TORN_EVERY and self._arrived % _TORN_EVERY == 0:
-            self._pieces = pieces
+            self._partial_frame = partial_frame
         else:
-            self._finish(*pieces)
+            self._finish(*partial_frame)
 
     def _finish(self, data, missing):
-        self._pieces = None
+        self._partial_frame = None
         self._buffer.extend(data)
         self._buffer.extend(bytes(max(0, missing)))
-        self._heard += 1
+        self._rx_packets += 1
 
     # --- polling ---
 

@@ -144,9 +144,9 @@ class _Soak:
         for client in self._clients:
             client.step()
 
-    def _on_frame(self, heard):
-        message = heard.message
-        if message is not None and message.type == APPEND and not heard.ours:
+    def _on_frame(self, received):
+        message = received.message
+        if message is not None and message.type == APPEND and not received.ours:
             self.leaders.setdefault(message.term, set()).add(message.src)
 
     def settle(self):
