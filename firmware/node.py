@@ -44,7 +44,7 @@ class Node:
 
     def run(self, app):
         """Step the node for as long as `app` is the number of its current app."""
-        while self.driver.apps.runs == app:
+        while self.driver.apps.running_app == app:
             self.step()
 
     def stop(self):

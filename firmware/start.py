@@ -52,14 +52,14 @@ def _run(node):
     is_start = True
     try:
         while True:
-            if apps.runs or _has_app():
+            if apps.running_app or _has_app():
                 # Imported late, because it loads asyncio, which only apps need.
                 from raftnow.firmware.apps.board_runner import BoardPlatform
 
                 BoardPlatform(node, replica, apps, is_start).run_until_replaced()
             else:
                 apps.started("")
-                node.run(apps.runs)
+                node.run(apps.running_app)
             is_start = False
     finally:
         node.stop()

@@ -14,8 +14,8 @@ OLD, NEW = 11, 22
 ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
 
 
-def report(runs, desired_app, error="", failed=""):
-    return AppStatus(runs, desired_app, OLD, 0, frozenset(), 0, 0, "app.py", error, failed)
+def report(running_app, desired_app, error="", failed=""):
+    return AppStatus(running_app, desired_app, OLD, 0, frozenset(), 0, 0, "app.py", error, failed)
 
 
 WORKS = report(NEW, NEW)

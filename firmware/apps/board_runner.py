@@ -160,7 +160,7 @@ class BoardPlatform(Platform):
             frames.append((file, int(rest.split(",")[1].split()[1])))
         return frames
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         print("raftnow:", text)
 
     def rtc_memory(self, *data: bytes):

@@ -2,7 +2,7 @@
 
 Their numbers are in the cluster metadata (raft.sessions). The leader proposes a new number, and all
 nodes switch apps once it is committed. A node that was offline switches when it has caught up and
-has all chunks (firmware.apps.deploy). The app runner reads `runs`, and reports back:
+has all chunks (firmware.apps.deploy). The app runner reads `running_app`, and reports back:
 
     started -> (failed -> started)... -> mark_stable: no failure for a minute, so no rollback
                                       -> give_up: if most nodes report this, all roll back to
@@ -54,12 +54,12 @@ class AppManager:
         self._numbers = numbers
         self._restart = restart
         self._deployment = None  # created on first use
-        self.runs = numbers.get(nvs.APP)
-        if self.runs:
+        self.running_app = numbers.get(nvs.APP)
+        if self.running_app:
             from raftnow.firmware.apps import app_files
 
-            if not app_files.is_intact(files, self.runs):
-                self.runs = 0
+            if not app_files.is_intact(files, self.running_app):
+                self.running_app = 0
         self._since_ms = replica.now_ms()
         self._module = ""  # name of the running module, or empty
         self._error = b""  # its last error
@@ -80,7 +80,7 @@ class AppManager:
         app, before, patch = metadata[APP], metadata[PREVIOUS_APP], metadata[PATCH]
         missing = 0
         if raft.is_current():
-            if app != self.runs:
+            if app != self.running_app:
                 missing = app
                 if self.deployment().holds(app):
                     self._change(app, before, now_ms)
@@ -110,7 +110,7 @@ class AppManager:
             from raftnow.firmware.apps.deploy import Deployment
 
             self._deployment = Deployment(
-                self._replica.raft, self.files, lambda: self.runs, self._on_push
+                self._replica.raft, self.files, lambda: self.running_app, self._on_push
             )
         return self._deployment
 
@@ -122,7 +122,7 @@ class AppManager:
         # `app` equals `before` only after the leader has rolled back a newer app.
         self.rollback_error = self._error if app == before else b""
         self._error = b""
-        self.runs = app
+        self.running_app = app
         self._since_ms = now_ms
         self._reports_left = 0
         self._failed_nodes.clear()
@@ -130,7 +130,7 @@ class AppManager:
 
     def is_outdated(self) -> bool:
         """Return True if this node is still downloading the cluster's current app."""
-        return self._replica.raft.sessions.metadata[APP] != self.runs
+        return self._replica.raft.sessions.metadata[APP] != self.running_app
 
     # Reports from the app runner.
 
@@ -163,7 +163,9 @@ class AppManager:
         metadata = self._replica.raft.sessions.metadata
         app, before = metadata[APP], metadata[PREVIOUS_APP]
         since_s = (now_ms - self._since_ms) // 1000
-        head = pack(HEAD, self.runs, app, before, incoming_app, since_s, free_kb, len(missing))
+        head = pack(
+            HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
+        )
         head += missing + self._module.encode() + b"\n"
         text = self._error
         if self.rollback_error:
@@ -176,11 +178,11 @@ class AppManager:
     def mark_stable(self):
         """Record that the app has run for a minute without failing, which rules out a rollback."""
         self.started(self._module)
-        self._numbers.set(nvs.GOOD_APP, self.runs)
+        self._numbers.set(nvs.GOOD_APP, self.running_app)
 
     def give_up(self):
         """Report that the app does not work here. If most nodes do so, the cluster rolls back."""
-        if self.runs and self._numbers.get(nvs.GOOD_APP) != self.runs:
+        if self.running_app and self._numbers.get(nvs.GOOD_APP) != self.running_app:
             self._reports_left = _REPORTS
             self._report_ms = 0
             self._replica.wake()  # so that `tick` reports it at once
@@ -190,12 +192,12 @@ class AppManager:
             self._report_ms = now_ms + _REPORT_EVERY_MS
             self._reports_left -= 1
             if raft.role == codes.LEADER:
-                self.note_failure(raft.identity, self.runs)
+                self.note_failure(raft.identity, self.running_app)
             elif raft.leader != codes.NOBODY:
                 message = raft.outbox.add(codes.ADMIN_REQUEST, raft.leader, raft.term)
                 message.request = 0
                 message.operation = admin.ADMIN_FAILS
-                message.argument = self.runs
+                message.argument = self.running_app
         return self._report_ms
 
     # Leader only.
@@ -227,7 +229,7 @@ class AppManager:
         raft = self._replica.raft
         metadata = raft.sessions.metadata
         app, before = metadata[APP], metadata[PREVIOUS_APP]
-        if not number == app == self.runs or number == before:
+        if not number == app == self.running_app or number == before:
             return
         nodes = raft.configuration.voters + raft.configuration.learners
         self._failed_nodes = [one for one in nodes if one == peer or one in self._failed_nodes]

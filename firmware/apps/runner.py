@@ -81,7 +81,7 @@ class Platform:
         """Return (file, line) for each frame in the traceback of `error`, innermost last."""
         raise NotImplementedError
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Print a line on the console."""
         raise NotImplementedError
 
@@ -220,7 +220,7 @@ class Runner:
         self._apps = apps
         self._platform = platform
         self._crashes = crashes
-        self._number = self._apps.runs
+        self._number = self._apps.running_app
         self._modules = ["app"]  # the one with `main` first
         self._start_ms: int | None = replica.now_ms()  # of the current or next run; None: never
         self._backoff_ms = _BACKOFF_MIN_MS
@@ -255,7 +255,7 @@ class Runner:
         This stays True if the same app is requested again while it is being stopped: the next
         Runner then starts it afresh.
         """
-        if self._apps.runs != self._number:
+        if self._apps.running_app != self._number:
             self.retire()
         return self._is_retired
 
@@ -296,7 +296,7 @@ class Runner:
         if not is_reclaimed:
             self.restart_without_app(MEMORY_EXCEEDED)
         elif isinstance(error, SystemExit):
-            self._platform.say("%s has ended" % self.file)
+            self._platform.print_line("%s has ended" % self.file)
         elif isinstance(error, _SleepRequest):
             self._prepare_sleep(error)
         elif error is not None:
@@ -331,7 +331,7 @@ class Runner:
         self._report("%s: %s" % (self._locate(error), _describe(error)))
         if self._backoff_ms > _BACKOFF_MIN_MS:
             self._apps.give_up()  # the second failure in a row is a vote for a rollback
-        self._platform.say("%s restarts in %d s" % (self.file, self._backoff_ms // 1000))
+        self._platform.print_line("%s restarts in %d s" % (self.file, self._backoff_ms // 1000))
         self._start_ms = self._replica.now_ms() + self._backoff_ms
         self._backoff_ms = min(2 * self._backoff_ms, _BACKOFF_MAX_MS)
 
@@ -342,14 +342,16 @@ class Runner:
         self._apps.give_up()
 
     def _report(self, text: str) -> None:
-        self._platform.say(text)
+        self._platform.print_line(text)
         self._apps.failed(text)
 
     def _log(self, error: BaseException) -> None:
         try:
             self._platform.log(error, self.file + ": ")
         except Exception as reason:  # it needs memory, and calls the app's __repr__
-            self._platform.say("%s: the error cannot be logged: %s" % (self.file, type(reason)))
+            self._platform.print_line(
+                "%s: the error cannot be logged: %s" % (self.file, type(reason))
+            )
 
     def _locate(self, error: BaseException) -> str:
         """Return the location in the app where `error` was raised, like "app.py line 6"."""

@@ -46,7 +46,7 @@ def app_error_texts(app_errors: Mapping[int, str | None]) -> list[str]:
 class AppStatus:
     """A node's report on its apps. Apps are identified by number; 0 means no app."""
 
-    runs: int
+    running_app: int
     desired_app: int  # the cluster's current app, as far as this node knows
     before: int  # the rollback target; equal to `desired_app` if there is none
     incoming_app: int  # the app that was last sent to the node
@@ -77,14 +77,25 @@ class AppStatus:
         size = calcsize(HEAD)
         if len(data) < size:
             raise ValueError("the app status is too short")
-        runs, desired_app, before, incoming_app, since_s, free_kb, length = unpack_from(HEAD, data)
+        running_app, desired_app, before, incoming_app, since_s, free_kb, length = unpack_from(
+            HEAD, data
+        )
         bits = int.from_bytes(data[size : size + length], "little")
         missing = frozenset(APP_CHUNK_MAX * n for n in range(bits.bit_length()) if bits >> n & 1)
         module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = module and module + ".py"
         return cls(
-            runs, desired_app, before, incoming_app, missing, free_kb, since_s, name, error, failed
+            running_app,
+            desired_app,
+            before,
+            incoming_app,
+            missing,
+            free_kb,
+            since_s,
+            name,
+            error,
+            failed,
         )
 
 

@@ -29,13 +29,13 @@ from raftnow.raft.auth import cluster_hash
 
 KEEP_MS = 600_000
 LINES_MAX = 250_000  # of about 200 bytes each
-COPY_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
-COPIES_MAX = 250  # of about 200 KB each
+CHECKPOINT_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
+CHECKPOINTS_MAX = 250  # of about 200 KB each
 EVENTS_MAX = 100_000
 
 
 @dataclass(slots=True)
-class Copy:
+class Checkpoint:
     """A checkpoint: the `model` after item `number`, at `at_ms`."""
 
     model: Model
@@ -57,20 +57,21 @@ class History:
         self.cluster = cluster
         self.wall_ms = wall_ms
         self.model = Model()
-        self.copies = [Copy(Model(), 0, start_ms)]  # items before the first checkpoint are evicted
+        # Items before the first checkpoint are evicted.
+        self.checkpoints = [Checkpoint(Model(), 0, start_ms)]
         self.events = deque(maxlen=EVENTS_MAX)
         self.roles = Roles()
         self.count = 0  # total items, including evicted ones
         self._lines = []
         self._unpacker = Unpacker(cluster)
-        self._copy_every = COPY_EVERY
+        self._checkpoint_every = CHECKPOINT_EVERY
         self._event_count = 0
         self._last_ms = start_ms  # time of the last item
 
     @property
     def first_ms(self) -> int:
         """The earliest time that can be shown."""
-        return self.copies[0].at_ms
+        return self.checkpoints[0].at_ms
 
     @property
     def last_ms(self) -> int:
@@ -82,11 +83,11 @@ class History:
         return True
 
     def _append(self, line, item):
-        if self.count - self.copies[-1].number >= self._copy_every:
-            self.copies.append(Copy(self.model.copy(), self.count, self._last_ms))
-            if len(self.copies) > COPIES_MAX:
-                del self.copies[1::2]
-                self._copy_every *= 2
+        if self.count - self.checkpoints[-1].number >= self._checkpoint_every:
+            self.checkpoints.append(Checkpoint(self.model.copy(), self.count, self._last_ms))
+            if len(self.checkpoints) > CHECKPOINTS_MAX:
+                del self.checkpoints[1::2]
+                self._checkpoint_every *= 2
         self._lines.append(line)
         self.count += 1
         self._last_ms = item.at_ms
@@ -109,11 +110,11 @@ class History:
 
     def item(self, number: int) -> Item:
         """Return item `number`, which must not have been evicted."""
-        return self._unpacker.unpack(self._lines[number - self.copies[0].number - 1])
+        return self._unpacker.unpack(self._lines[number - self.checkpoints[0].number - 1])
 
     def before(self, number: int) -> Iterator[tuple[int, Item]]:
         """Yield (number, item) backwards, starting at `number`."""
-        while number > self.copies[0].number:  # more may be evicted during the iteration
+        while number > self.checkpoints[0].number:  # more may be evicted during the iteration
             yield number, self.item(number)
             number -= 1
 
@@ -191,12 +192,12 @@ class Live(History):
 
     def _forget(self):
         """Evict the oldest items, one checkpoint interval at a time."""
-        copies = self.copies
-        while len(copies) > 1 and (
-            self._last_ms - copies[1].at_ms > self._keep_ms or len(self._lines) > LINES_MAX
+        checkpoints = self.checkpoints
+        while len(checkpoints) > 1 and (
+            self._last_ms - checkpoints[1].at_ms > self._keep_ms or len(self._lines) > LINES_MAX
         ):
-            del self._lines[: copies[1].number - copies[0].number]
-            del copies[0]
+            del self._lines[: checkpoints[1].number - checkpoints[0].number]
+            del checkpoints[0]
             while self.events and self.events[0].at_ms < self.first_ms:
                 self.events.popleft()
 
@@ -239,7 +240,7 @@ class Cursor:
 
     def __init__(self, history: History):
         self._history = history
-        self._begin_at(history.copies[0])
+        self._begin_at(history.checkpoints[0])
 
     def _begin_at(self, copy):
         self.model, self.number, self.at_ms = copy.model.copy(), copy.number, copy.at_ms
@@ -248,7 +249,9 @@ class Cursor:
         """Seek to `at_ms`, clamped to the history's range."""
         history = self._history
         at_ms = max(history.first_ms, min(at_ms, history.last_ms))
-        nearest = history.copies[bisect_right(history.copies, at_ms, key=lambda c: c.at_ms) - 1]
+        nearest = history.checkpoints[
+            bisect_right(history.checkpoints, at_ms, key=lambda c: c.at_ms) - 1
+        ]
         if at_ms < self.at_ms or self.number < nearest.number:
             self._begin_at(nearest)
         while self.number < history.count:
@@ -262,11 +265,11 @@ class Cursor:
     def step(self, items: int) -> None:
         """Step forward by `items`, or backward if it is negative."""
         history = self._history
-        first = history.copies[0].number
+        first = history.checkpoints[0].number
         wanted = max(first, min(self.number + items, history.count))
         if wanted < self.number or self.number < first:
-            position = bisect_right(history.copies, wanted, key=lambda copy: copy.number)
-            self._begin_at(history.copies[position - 1])
+            position = bisect_right(history.checkpoints, wanted, key=lambda c: c.number)
+            self._begin_at(history.checkpoints[position - 1])
         while self.number < wanted:
             self._take(history.item(self.number + 1))
 

@@ -17,13 +17,15 @@ from raftnow.host_ui.viewer.window import Window
 STATE_S = 5  # ample time for simulated nodes to report their state, even on a busy host
 
 
-def run(cluster: ClusterConfig, title: str = "raftnow", greets: bool = False, **options) -> int:
+def run(
+    cluster: ClusterConfig, title: str = "raftnow", offers_tour: bool = False, **options
+) -> int:
     """Show the live `cluster` until the user or a signal closes the viewer.
 
     Args:
         cluster: The cluster's configuration.
         title: The window title.
-        greets: Whether a first-time user gets the tour.
+        offers_tour: Whether a first-time user gets the tour.
         **options: Passed to `Window`.
 
     Returns:
@@ -33,9 +35,9 @@ def run(cluster: ClusterConfig, title: str = "raftnow", greets: bool = False, **
         LinkError: The collector has no address.
     """
     with Link.to(cluster) as link:
-        if greets:  # the tour must know whether the nodes are simulated
+        if offers_tour:  # the tour must know whether the nodes are simulated
             link.run(lambda: link.client.subscription.state, STATE_S)
-        return _show(link, title, greets=greets, **options)
+        return _show(link, title, offers_tour=offers_tour, **options)
 
 
 def replay(path: str, **options) -> int:
@@ -48,9 +50,9 @@ def replay(path: str, **options) -> int:
         return _show(None, os.path.basename(path), replay=Replay(recording), **options)
 
 
-def teach(name: str, perform: Callable) -> int:
-    """Show the lesson `name`, and return the exit code. See `Window` for `perform`."""
-    return _show(None, name, replay=perform(name), perform=perform, lesson=name)
+def teach(name: str, run_scenario: Callable) -> int:
+    """Show the lesson `name`, and return the exit code. See `Window` for `run_scenario`."""
+    return _show(None, name, replay=run_scenario(name), run_scenario=run_scenario, lesson=name)
 
 
 def _show(link: Link | None, title: str, **options) -> int:

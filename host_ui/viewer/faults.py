@@ -65,7 +65,7 @@ class FaultBanner(Banner):
             texts = ["The network is partitioned."]
         self.show_text(escape(" · ".join(texts)))
 
-    def entitle(self, actions: dict[str, QAction]) -> None:
+    def update_labels(self, actions: dict[str, QAction]) -> None:
         """Update the Node menu's labels for the selected node."""
         for name, (label, _) in self._offers().items():
             actions[name].setText(label)
@@ -85,7 +85,7 @@ class FaultBanner(Banner):
     def offered(self, name: str) -> None:
         """Apply the action `name`, a key of NodeActions.offers, to the target node."""
         if self.node is None:
-            self._window.complain("Select a node first: click it, or press its number.")
+            self._window.show_error("Select a node first: click it, or press its number.")
         elif self._actions:
             self.inject(self._offers()[name][1])
 
@@ -94,7 +94,7 @@ class FaultBanner(Banner):
         try:
             self._do(parse(words))
         except FaultError as error:
-            self._window.complain(str(error))
+            self._window.show_error(str(error))
 
     def _do(self, fault: Fault) -> None:
         """Inject `fault`, after confirmation if the boards are real. Raises FaultError."""

@@ -95,8 +95,9 @@ class Window(QMainWindow):
         recordings: The directory in which an alarm's recording is saved.
         preferences: The user's saved preferences.
         simulated: A host_ui.client.simulated.SimulationControl.
-        greets: Whether a first-time user gets the tour.
-        perform: `perform(name)` runs a scenario and returns its History. None disables lessons.
+        offers_tour: Whether a first-time user gets the tour.
+        run_scenario: `run_scenario(name)` runs a scenario and returns its History. None disables
+            lessons.
         load: Compiles an app that is dropped on the window (see AppDrop).
         lesson: The name of the lesson in `replay`, if it is one.
     """
@@ -113,8 +114,8 @@ class Window(QMainWindow):
         recordings: str = FOLDER,
         preferences: Preferences | None = None,
         simulated=None,
-        greets: bool = False,
-        perform: Callable | None = None,
+        offers_tour: bool = False,
+        run_scenario: Callable | None = None,
         load: Callable | None = None,
         lesson: str = "",
     ):
@@ -131,7 +132,7 @@ class Window(QMainWindow):
         self.preferences = preferences or Preferences()
         self._simulated = simulated or link and SimulationControl(link)
         self._status = None if link is None else StatusMonitor(link, self._simulated)
-        self._perform = perform
+        self._run_scenario = run_scenario
         self._drop = None if link is None or load is None else AppDrop(link, load, self._show_text)
         self.setAcceptDrops(self._drop is not None)
         self._is_read = replay is None  # whether the recording is fully loaded
@@ -158,7 +159,7 @@ class Window(QMainWindow):
                 self.docks.show(name)
             if lesson:
                 self.docks.pull_out("logs")
-        if greets and not self.preferences.get("tour", False):
+        if offers_tour and not self.preferences.get("tour", False):
             self._tour()
         self.topology.setFocus()  # so that single-key shortcuts work until a field is clicked
         self._timer = QTimer(self)
@@ -268,7 +269,7 @@ class Window(QMainWindow):
             others = [self.actions_by_name[name] for name in ("tour", "slow", "still", "press")]
             for action in (*self.menus[NODE].actions(), *others):
                 action.setEnabled(False)
-        if self._perform is not None:
+        if self._run_scenario is not None:
             for number, (name, title) in enumerate(LESSONS.items(), 1):
                 action = not_null(self.menus[LESSON].addAction(f"&{number}  {title}"))
                 action.triggered.connect(lambda _, name=name: self._teach(name))
@@ -318,7 +319,9 @@ class Window(QMainWindow):
         self.setStatusBar(bar)
 
     def _connect(self) -> None:
-        self.menus[NODE].aboutToShow.connect(lambda: self.faults.entitle(self.actions_by_name))
+        self.menus[NODE].aboutToShow.connect(
+            lambda: self.faults.update_labels(self.actions_by_name)
+        )
         self.topology.picked.connect(self.select)
         self.topology.menu_wanted.connect(self._menu)
         self.topology.mark_picked.connect(self._to_frame)
@@ -462,7 +465,7 @@ class Window(QMainWindow):
         """Toggle the speed of simulated time between `speed` and normal."""
         state = self.link and self.link.client.subscription.state
         if state is None or self._simulated is None:
-            self.complain("Only simulated nodes can be slowed down or stopped.")
+            self.show_error("Only simulated nodes can be slowed down or stopped.")
         else:
             self._simulated.run_at(1 if state.speed == speed else speed)
 
@@ -472,7 +475,7 @@ class Window(QMainWindow):
         seen = None if node is None else self.topology.scene.nodes.get(node)
         buttons = [part["pin"] for part in seen.parts if part["kind"] == "button"] if seen else []
         if not buttons:
-            self.complain("This node has no button: select another node.")
+            self.show_error("This node has no button: select another node.")
         for value in (1, 0) if buttons else ():
             self.topology.touched.emit(node, buttons[0], value)
 
@@ -510,7 +513,7 @@ class Window(QMainWindow):
                 window = self._show_other(os.path.basename(path), replay=Replay(recording))
                 window.closed.connect(recording.close)
         except RecordingError as error:
-            self.complain(str(error))
+            self.show_error(str(error))
 
     def _save(self) -> None:
         """Let the user choose a new file, and save the history in it."""
@@ -520,13 +523,13 @@ class Window(QMainWindow):
             if path:
                 RecordingWriter(path.removesuffix(SUFFIX) + SUFFIX, self.history.written()).close()
         except RecordingError as error:
-            self.complain(str(error))
+            self.show_error(str(error))
 
     def _show_text(self, text: str) -> None:
         """Add a note to the events."""
         self._live.note(self.now_ms(), None, text)
 
-    def complain(self, text: str) -> None:
+    def show_error(self, text: str) -> None:
         """Show an error message."""
         self._show_message("raftnow", theme.plain(text))
 
@@ -565,12 +568,12 @@ class Window(QMainWindow):
 
     def _teach(self, name: str) -> None:
         """Show the lesson in another window."""
-        assert self._perform is not None
-        self._show_other(name, replay=self._perform(name), lesson=name)
+        assert self._run_scenario is not None
+        self._show_other(name, replay=self._run_scenario(name), lesson=name)
 
     def _show_other(self, title: str, **options) -> "Window":
         """Open another window. `options` are those of Window."""
-        options |= {"preferences": self.preferences, "perform": self._perform}
+        options |= {"preferences": self.preferences, "run_scenario": self._run_scenario}
         window = Window(None, title, **options)
         window.show()
         self.others.append(window)
@@ -627,7 +630,7 @@ class Window(QMainWindow):
         try:
             self._drop.take(not_null(event.mimeData()).urls()[0].toLocalFile(), self.history.model)
         except ValueError as error:
-            self.complain(str(error))
+            self.show_error(str(error))
 
     def closeEvent(self, event: QCloseEvent) -> None:
         self._timer.stop()

@@ -22,9 +22,9 @@ const facts = await (await fetch("source.json")).json();
 const asked = new URLSearchParams(location.hash.slice(1)); // parameters in the URL fragment
 if (facts.bytes) {
   $("size").textContent = `This loads ${(facts.bytes / 1e6).toFixed(1)} MB.`;
-  if (asked.has("app")) $("brought").textContent = "This link contains an app. You can read it before it runs.";
-  if (asked.has("lesson")) $("brought").textContent = "This link opens a lesson.";
-  $("brought").hidden = !$("brought").textContent;
+  if (asked.has("app")) $("link-notice").textContent = "This link contains an app. You can read it before it runs.";
+  if (asked.has("lesson")) $("link-notice").textContent = "This link opens a lesson.";
+  $("link-notice").hidden = !$("link-notice").textContent;
   $("begin").onclick = () => begin(Demo);
   $("start").hidden = false;
   $("begin").focus();

@@ -23,13 +23,16 @@ class Presenter:
     Args:
         link: The connection to the cluster.
         live: The history of everything received over `link`.
-        perform: `perform(name)` runs a lesson and returns its History. None disables lessons.
+        run_scenario: `run_scenario(name)` runs a lesson and returns its History. None disables
+            lessons.
     """
 
-    def __init__(self, link: Link, live: Live, perform: Callable[[str], History] | None = None):
+    def __init__(
+        self, link: Link, live: Live, run_scenario: Callable[[str], History] | None = None
+    ):
         self._link = link
         self._live = live
-        self._perform = perform
+        self._run_scenario = run_scenario
         self._simulated = SimulationControl(link)
         self._actions = NodeActions(live, link.client, self._simulated)
         self._commands: list[Command] = []  # commands whose result has not been reported yet
@@ -197,8 +200,8 @@ class Presenter:
         self._watch(Player(self._live, live=True))
 
     def do_lesson(self, name: str) -> None:
-        if self._perform is not None:
-            player = Player(self._perform(name), live=False)
+        if self._run_scenario is not None:
+            player = Player(self._run_scenario(name), live=False)
             self._lesson = Lesson(name, player)
             self._watch(player)
 

@@ -94,7 +94,7 @@ class DeployTestbed(Testbed):
         yield from self.activate(bundle, operation)
 
     def apps(self):
-        return {node.driver.apps.runs for node in self.on()}
+        return {node.driver.apps.running_app for node in self.on()}
 
     def is_one(self):
         """Return True if all nodes run their leader's app."""

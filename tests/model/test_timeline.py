@@ -15,8 +15,8 @@ from tests.random_recording import CLUSTER, RandomRecording, state
 @pytest.fixture(autouse=True)
 def many_copies(monkeypatch):
     """Checkpoint as often as a long history would, although there are few items."""
-    monkeypatch.setattr(timeline, "COPY_EVERY", 20)
-    monkeypatch.setattr(timeline, "COPIES_MAX", 15)
+    monkeypatch.setattr(timeline, "CHECKPOINT_EVERY", 20)
+    monkeypatch.setattr(timeline, "CHECKPOINTS_MAX", 15)
 
 
 @pytest.fixture(scope="module")
@@ -125,7 +125,7 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
     for _ in range(3):
         play(live, recording.items(800))
         kept_ms = live.last_ms - live.first_ms
-        assert len(live.copies) <= 15
+        assert len(live.checkpoints) <= 15
         kept = len(list(live.items()))
         assert 400 < kept <= 500 if keep_ms > 10_000 else 10_000 <= kept_ms < 16_000
 

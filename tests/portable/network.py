@@ -114,13 +114,13 @@ class Member:
 class Network:
     """Raft cores with ids 1..n.
 
-    By default, all followers ack immediately; with `in_turn` they follow the ack schedule, as real
-    nodes do. `frames` holds the (src, dst, bytes) in flight, oldest first.
+    By default, all followers ack immediately; with `scheduled_acks` they follow the ack schedule,
+    as real nodes do. `frames` holds the (src, dst, bytes) in flight, oldest first.
     """
 
-    def __init__(self, n=3, settings=None, in_turn=False):
+    def __init__(self, n=3, settings=None, scheduled_acks=False):
         self.settings = settings or Settings()
-        self.in_turn = in_turn
+        self.scheduled_acks = scheduled_acks
         self.first = range(1, n + 1)  # the initial voters
         self.voters = list(self.first)
         self.now_ms = begin_ms
@@ -154,7 +154,7 @@ class Network:
     def flush(self, node_id):
         """Do the driver's work for one member: persist, send, apply."""
         member = self.members[node_id]
-        if member.raft.ack_state.vote or not self.in_turn:
+        if member.raft.ack_state.vote or not self.scheduled_acks:
             self.answer(node_id)
         applied_index = None
         while applied_index != member.raft.applied_index:
@@ -180,7 +180,7 @@ class Network:
         buf = bytearray(FRAME_MAX)
         if message.type == APPEND:
             self[src].note_append_sent(self.members[src].codec.seq + 1)
-            if not self.in_turn:
+            if not self.scheduled_acks:
                 message.ack_mask = (1 << len(self[src].configuration.members)) - 1
         elif message.type == RESULT:
             self.sent_results.append((message.request, message.code, message.index))
@@ -302,8 +302,8 @@ class Network:
         return [log.entry(i) for i in range(log.base_index + 1, log.last_index + 1)]
 
 
-def with_leader(n=3, settings=None, in_turn=False):
+def with_leader(n=3, settings=None, scheduled_acks=False):
     """Return a Network in which node 1 is the leader."""
-    network = Network(n, settings, in_turn)
+    network = Network(n, settings, scheduled_acks)
     network.elect(1)
     return network

@@ -35,7 +35,7 @@ def ack(src, index, term=1, flags=SUCCESS, dst=1, acked_seq=0):
 
 def follower(nodes=5, entries=1, durable_index=1, ack_mask=0):
     """Return (network, node 5), which has persisted `entries` entries from leader 1 in term 1."""
-    network = Network(nodes, in_turn=True)
+    network = Network(nodes, scheduled_acks=True)
     receive(network, append([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask))
     return network, network[5]
 
@@ -82,7 +82,7 @@ def test_follower_commits_on_overheard_majority():
 
 def learner():
     """Return a network in which node 5 is a learner that has received nothing yet."""
-    network = Network(5, in_turn=True)
+    network = Network(5, scheduled_acks=True)
     members = [(node_id, 1, VOTER if node_id < 5 else LEARNER, 0) for node_id in network.voters]
     network[5].configuration = Configuration(members)
     return network
@@ -106,7 +106,7 @@ def test_leader_counts_only_up_to_its_reported_durable_index():
 
 
 def test_follower_counts_itself_only_once_entry_is_durable():
-    network = Network(5, in_turn=True)
+    network = Network(5, scheduled_acks=True)
     raft = network[5]
     raft.step(append([ENTRY], durable_index=1), 0)
     raft.step(ack(2, 1), 0)
@@ -126,7 +126,7 @@ def test_overheard_acks_of_another_term_are_ignored():
 
 
 def test_overheard_acks_are_discarded_on_term_change():
-    network = Network(5, in_turn=True)
+    network = Network(5, scheduled_acks=True)
     raft = network[5]
     receive(network, append([ENTRY], durable_index=1))
     for acker in (2, 3, 4):
@@ -144,7 +144,7 @@ def test_gap_report_does_not_count_as_ack():
 
 def test_an_entry_of_an_older_term_is_not_counted():
     """Figure 8: it could still be overwritten, even though a majority stores it."""
-    network = Network(5, in_turn=True)
+    network = Network(5, scheduled_acks=True)
     receive(network, append([ENTRY], durable_index=1))
     raft = network[5]
     raft.become_follower(2, NOBODY)
@@ -159,7 +159,7 @@ def test_an_entry_of_an_older_term_is_not_counted():
 
 def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
-    network = Network(5, in_turn=True)
+    network = Network(5, scheduled_acks=True)
     raft = network[5]
     receive(network, append([ENTRY] * 3, durable_index=0))
     raft.become_follower(2, NOBODY)
@@ -201,7 +201,7 @@ def pass_ms(network, ms, node_id=5):
 def test_requested_acks_are_sent_in_consecutive_slots():
     for seq, turns in ((4, {5: 0, 2: 1}), (1, {2: 0, 5: 1})):
         for node_id, turn in turns.items():
-            network = Network(5, in_turn=True)
+            network = Network(5, scheduled_acks=True)
             receive(network, append([ENTRY], durable_index=1, ack_mask=0b10010, seq=seq), node_id)
             for _ in range(turn):
                 assert sent(network) == []
@@ -233,7 +233,7 @@ def test_unrequested_follower_acks_if_too_few_acks_are_overheard():
 
 
 def test_a_gap_report_is_always_sent():
-    network = Network(5, in_turn=True)
+    network = Network(5, scheduled_acks=True)
     receive(network, append([], 4, 1, durable_index=4, ack_mask=0b00110))
     pass_ms(network, 10 * SLOT_MS)
     answer = sent(network)[0]
@@ -242,7 +242,7 @@ def test_a_gap_report_is_always_sent():
 
 def with_leader(nodes=5):
     """Return an idle network in which node 1 leads and all entries are committed everywhere."""
-    network = Network(nodes, in_turn=True)
+    network = Network(nodes, scheduled_acks=True)
     network.elect(1)
     for _ in range(10):
         beat(network)
@@ -285,7 +285,7 @@ def test_entries_request_acks_from_a_rotating_majority():
 
 def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
     """A minimal majority might include the dead leader, and clients have already waited."""
-    network = Network(5, in_turn=True)
+    network = Network(5, scheduled_acks=True)
     network.win_election(2, 4, 5)
     asked = []
     for value in (1, 2):

@@ -17,9 +17,9 @@ def small():
     return Settings(snapshot_entries=8, keep_entries=2)
 
 
-def lagging(size=5, n=3, who=(3,), in_turn=False):
+def lagging(size=5, n=3, who=(3,), scheduled_acks=False):
     """Return a network in which the nodes `who` lag behind the leader's compacted log."""
-    network = Network(n, small(), in_turn)
+    network = Network(n, small(), scheduled_acks)
     for node_id in network.voters:
         holding([0] * size, network[node_id].state_machine)
     network.elect(1)
@@ -118,7 +118,7 @@ def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
 
 
 def test_three_followers_receive_snapshots_concurrently():
-    network = lagging(300, 7, (5, 6, 7), in_turn=True)
+    network = lagging(300, 7, (5, 6, 7), scheduled_acks=True)
     network.run_heartbeats(1, 40, 30)
     assert_equal(network)
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))

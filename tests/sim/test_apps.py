@@ -19,7 +19,7 @@ def led(seed):
 
 
 def running(world):
-    return {node.driver.apps.runs for node in world.alive()}
+    return {node.driver.apps.running_app for node in world.alive()}
 
 
 def test_a_node_has_the_sources_of_its_app(tmp_path):
@@ -71,8 +71,8 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     world.app(1)
     world.run(2000)
     apps = world.nodes[world.leader()].driver.apps
-    number = apps.runs
+    number = apps.running_app
     for incarnation in range(2, 100):
         apps.note_failure(incarnation << 8 | 2, number)
     world.run(1000)
-    assert number and apps.runs == number and apps._failed_nodes == []
+    assert number and apps.running_app == number and apps._failed_nodes == []

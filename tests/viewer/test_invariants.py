@@ -54,7 +54,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(open_window, qtbot, tmp_
         fill(one, 3, "lamp", evil)
         one.form.submit()
         qtbot.waitUntil(lambda: "<img" in column(one, 0).get("lamp", ""))
-        one.complain(f"there is no {evil}")
+        one.show_error(f"there is no {evil}")
         contents = [set_command("lamp", evil + end) for end in "ab"]
         deliver(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
         for _ in range(2):  # dismiss the alarms that precede the one about the entries

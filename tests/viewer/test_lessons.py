@@ -8,7 +8,7 @@ from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.viewer.keys import LESSON
 from raftnow.host_ui.viewer.window import Window
 from raftnow.raft.message import LEADER
-from raftnow.tools.sim.scenario import Scenario, found, perform
+from raftnow.tools.sim.scenario import Scenario, found, run_scenario
 from tests.viewer.test_viewer import cluster, open_window  # noqa: F401
 
 
@@ -16,7 +16,7 @@ from tests.viewer.test_viewer import cluster, open_window  # noqa: F401
 def test_lesson_waits_for_a_guess_and_then_shows_the_answer(name, qtbot):
     lesson = Scenario(found(name))
     assert lesson.title == LESSONS[name] and lesson.question.endswith("?")
-    window = Window(None, name, replay=perform(name), perform=perform, lesson=name)
+    window = Window(None, name, replay=run_scenario(name), run_scenario=run_scenario, lesson=name)
     qtbot.addWidget(window)
     window.show()
     strip, player = window.guide, window.player
@@ -55,7 +55,7 @@ def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluste
 
 
 def test_lesson_timeline_shows_successive_leaders(qtbot):
-    window = Window(None, "", replay=perform("minority_heals"), lesson="minority_heals")
+    window = Window(None, "", replay=run_scenario("minority_heals"), lesson="minority_heals")
     qtbot.addWidget(window)
     lanes, nodes = window.timeline.lanes, window.history.model.nodes
     leads = [part[2:] for node in nodes for part in lanes.segments(node) if part[2] == LEADER]
@@ -65,7 +65,7 @@ def test_lesson_timeline_shows_successive_leaders(qtbot):
 def test_custom_scenario_plays_without_a_question(tmp_path, qtbot):
     path = tmp_path / "mine.txt"
     path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
-    window = Window(None, "", replay=perform(str(path)), lesson=str(path))
+    window = Window(None, "", replay=run_scenario(str(path)), lesson=str(path))
     qtbot.addWidget(window)
     window.show()
     window.player.change_speed(100)

@@ -236,7 +236,9 @@ def test_a_new_user_gets_the_tour_and_its_buttons_work(open_window, cluster, qtb
     class SimulationControl:
         kill = start = part = heal = None
 
-    window = open_window(cluster.port, cluster.secret, simulated=SimulationControl(), greets=True)
+    window = open_window(
+        cluster.port, cluster.secret, simulated=SimulationControl(), offers_tour=True
+    )
     guide = window.guide
     qtbot.waitUntil(lambda: bool(guide.tour.moral))
     qtbot.waitUntil(lambda: "leads term" in guide.label.text())

@@ -22,7 +22,7 @@ from raftnow.host_ui.viewer.tables import FACTS
 from raftnow.host_ui.viewer.window import Window
 from raftnow.raft.auth import cluster_hash
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.scenario import perform
+from raftnow.tools.sim.scenario import run_scenario
 from tests.demo_cluster import DemoCluster, is_forward
 from tests.waiting import WAIT_S, wait_until
 
@@ -42,7 +42,7 @@ def open_window(qtbot):
         QApplication.instance().setStyle("Fusion")
         link = Link("127.0.0.1", port, name, secret)
         links.append(link)
-        window = Window(link, "raftnow", look, perform=perform, **settings)
+        window = Window(link, "raftnow", look, run_scenario=run_scenario, **settings)
         qtbot.addWidget(window)
         window.show()
         window.activateWindow()

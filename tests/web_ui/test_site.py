@@ -63,7 +63,7 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     page.evaluate("localStorage.clear()")
     page.goto("about:blank")
     page.goto(link)
-    assert "contains an app" in page.text_content("#brought")
+    assert "contains an app" in page.text_content("#link-notice")
     page.click("#begin")
     leader(page)
     assert "täglich" in page.input_value("#source") and page.is_visible("#untrusted-app")

@@ -90,7 +90,9 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
         reports = read_running(link, members)
         if _runs_another_app(link, reports, number):
             _fail_as_replaced(reports, number)
-        is_healthy = all((report := reports[node]) and report.runs == number for node in expected)
+        is_healthy = all(
+            (report := reports[node]) and report.running_app == number for node in expected
+        )
         is_healthy = is_healthy and not any(status and status.error for status in reports.values())
         if is_healthy:
             break
@@ -114,7 +116,7 @@ def _runs_another_app(link: Link, reports: dict[int, AppStatus | None], number: 
 def _fail_as_replaced(reports: dict[int, AppStatus | None], number: int) -> None:
     """Print the errors of app `number`, but not those of the app that replaced it, and exit."""
     errors = {
-        node: report and (report.error if report.runs == number else report.failed)
+        node: report and (report.error if report.running_app == number else report.failed)
         for node, report in reports.items()
     }
     if not any(errors.values()):

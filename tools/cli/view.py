@@ -75,9 +75,9 @@ def demo(
         code = viewer.run(
             cluster,
             title="raftnow demo",
-            greets=True,
+            offers_tour=True,
             recordings=str(RECORDINGS),
-            perform=perform,
+            run_scenario=run_scenario,
             load=load,
         )
         raise typer.Exit(code)
@@ -133,18 +133,18 @@ def load(path, is_source):
         raise ValueError(str(error)) from None
 
 
-def perform(name):
+def run_scenario(name):
     """Run a scenario for the viewer."""
     from raftnow.tools.sim import scenario
 
-    return scenario.perform(name)
+    return scenario.run_scenario(name)
 
 
 @group.command()
 def viewer(cluster: ClusterFile = ""):
     """Show your cluster in the graphical viewer."""
     loaded = ClusterConfig.load(cluster)
-    raise typer.Exit(_window("watch").run(loaded, perform=perform, load=load))
+    raise typer.Exit(_window("watch").run(loaded, run_scenario=run_scenario, load=load))
 
 
 @group.command()
@@ -167,7 +167,7 @@ def replay(
 ):
     """Replay a recording in the viewer, where you can pause and seek."""
     if not lines:
-        raise typer.Exit(_window("replay --lines").replay(file, perform=perform))
+        raise typer.Exit(_window("replay --lines").replay(file, run_scenario=run_scenario))
     from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
@@ -205,7 +205,7 @@ def lesson(
             fail("there is no lesson %s, and no file of that name: choose one of these" % name)
         raise typer.Exit()
     try:
-        code = _window("play " + name).teach(name, perform)
+        code = _window("play " + name).teach(name, run_scenario)
     except ScenarioError as error:
         fail(str(error))
     raise typer.Exit(code)

@@ -117,12 +117,12 @@ class SimulatedPlatform(Platform):
         """Return the Runner to step. It is replaced only after the previous app has stopped."""
         driver, runner = self._node.driver, self._runner
         if runner is not None:
-            if own != self._own and not driver.apps.runs:
+            if own != self._own and not driver.apps.running_app:
                 runner.retire()  # the built-in app was edited in the browser
             if runner.run or not runner.is_replaced():
                 return runner
         self._own, self._runner = own, None
-        if driver.apps.runs or own:
+        if driver.apps.running_app or own:
             self._runner = Runner(
                 driver.replica, driver.apps, self, self._node.crashes, self._is_boot
             )
@@ -184,7 +184,7 @@ class SimulatedPlatform(Platform):
             lambda: node.now_us,
             lambda ms, call: loop.call_later(ms / 1000, call),
         )
-        self._modules = Modules(self.chip, self._sources, self.say)
+        self._modules = Modules(self.chip, self._sources, self.print_line)
         vars(self._modules.load("machine")).update(run.power_functions())
 
     def close(self) -> bool:
@@ -215,13 +215,13 @@ class SimulatedPlatform(Platform):
             frames.append((error.filename, error.lineno))
         return frames
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         self._node.world.on_output(self._node.id, text)
 
     def rtc_memory(self, *data: bytes):
         node = self._node
         chip = FakeChip(node.mac, {}, node.rtc, lambda: node.now_us, lambda ms, call: None)
-        return Modules(chip, {}, self.say).load("machine").RTC().memory(*data)
+        return Modules(chip, {}, self.print_line).load("machine").RTC().memory(*data)
 
     def restart(self, why: str) -> None:
         self._node.world.reset(self._node.id, "without its app")

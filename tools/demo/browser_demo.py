@@ -63,7 +63,7 @@ class BrowserDemo:
         network_name, secret = self.cluster.network_name, self.cluster.secret
         self._link = Link("here", 0, network_name, secret, udp=End(cable))
         self._live = Live(network_name, self._link.now_ms())
-        self._presenter = Presenter(self._link, self._live, perform)
+        self._presenter = Presenter(self._link, self._live, run_scenario)
         self._refresh_s = 0.0
 
     def about(self) -> str:
@@ -98,9 +98,9 @@ class BrowserDemo:
             self._presenter.execute((name, *args))
 
 
-def perform(name: str) -> History:
+def run_scenario(name: str) -> History:
     """Run the scenario of the lesson `name`, and return its history."""
     # Imported lazily, so that it does not delay the first view state.
-    from raftnow.tools.sim.scenario import perform
+    from raftnow.tools.sim.scenario import run_scenario
 
-    return perform(name)
+    return run_scenario(name)

@@ -94,7 +94,7 @@ class FakeChip:
     def _put(self, kind, pin, **how):
         self.parts[pin] = {"kind": kind, "pin": pin, **how}
 
-    def feel(self, pin: int, kind: str, usual: float) -> float:
+    def read_input(self, pin: int, kind: str, usual: float) -> float:
         """Register an input of this `kind` at `pin`. Return its value, by default `usual`."""
         value = type(usual)(self._hands.get(pin, usual))
         self._put(kind, pin, value=value)

@@ -290,7 +290,7 @@ class Checks(SafetyChecks):
             log.last_index,
             log.last_term,
             node.durable.writes,
-            node.driver.apps.runs,
+            node.driver.apps.running_app,
         )
         # Fast path: most heartbeats change nothing that is checked.
         if state != seen.state or self.answers:
@@ -475,9 +475,9 @@ class Checks(SafetyChecks):
                 values = contents(node.driver.state_machine)
                 self.broken("store", template, node.id, values, raft.applied_index)
 
-        if node.driver.apps.runs not in self._apps:
+        if node.driver.apps.running_app not in self._apps:
             template = "node %d runs app %d, which was never committed"
-            self.broken("apps", template, node.id, node.driver.apps.runs)
+            self.broken("apps", template, node.id, node.driver.apps.running_app)
 
     def _answered(self, proposal):
         if proposal.code == COMMITTED:

@@ -398,8 +398,8 @@ class SimulatedNode:
             ValueError: The app cannot be read.
         """
         found = {}
-        if self.apps.runs:
-            folder = AppFileSystem(load(self.files, self.apps.runs))
+        if self.apps.running_app:
+            folder = AppFileSystem(load(self.files, self.apps.running_app))
             source = bytearray(APP_CHUNKS_MAX * APP_CHUNK_MAX)
             for name in folder.names:
                 size = folder.open("/%s.mpy" % name, "rb").readinto(source)

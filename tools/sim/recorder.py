@@ -30,7 +30,7 @@ class Recorder:
             known = NodeState(node_id, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
             known.last_index = known.durable_index = log.last
             self.live.model.nodes[node_id] = known
-        self.live.copies[0].model = self.live.model.copy()
+        self.live.checkpoints[0].model = self.live.model.copy()
         self._world = world
         world.on_frame = self._receive
         world.transcript = self

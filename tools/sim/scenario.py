@@ -33,7 +33,7 @@ def found(name):
     return scenario if scenario.exists() else pathlib.Path(name)
 
 
-def perform(name):
+def run_scenario(name):
     """Run the scenario `name` and return its frames and events, as `Scenario.frames_and_events`
     does."""
     return Scenario(found(name)).frames_and_events()

@@ -58,7 +58,7 @@ def end(reason, **details):
         utime.sleep(1)
 
 
-def feel(pin, kind, usual):
+def read_input(pin, kind, usual):
     """Return the input at `pin`: 1 if its button is held down, otherwise `usual`."""
     return 1 if kind == "button" and pin in settings.get("held", ()) else usual
 

@@ -10,7 +10,7 @@ class DHTBase:
         self._feel()
 
     def _feel(self):
-        return _chip.feel(self.pin._id, "thermometer", 21.0)
+        return _chip.read_input(self.pin._id, "thermometer", 21.0)
 
     def measure(self):
         self._celsius = self._feel()

@@ -16,7 +16,7 @@ class DS18X20:
         self._feel()
 
     def _feel(self):
-        return _chip.feel(self.ow.pin._id, "thermometer", 21.0)
+        return _chip.read_input(self.ow.pin._id, "thermometer", 21.0)
 
     def scan(self):
         return self.ow.scan()

@@ -204,7 +204,7 @@ class Pin:
         if mode == Pin.IN:
             if pull == Pin.PULL_UP:
                 self._level = 1
-            _chip.feel(self._id, "button", 0)
+            _chip.read_input(self._id, "button", 0)
         if value is not None:
             self._level = 1 if value else 0
         if self._drives and (mode != -1 or value is not None):
@@ -227,7 +227,7 @@ class Pin:
         elif self._drives:
             return self._level
         else:
-            return self._level ^ _chip.feel(self._id, "button", 0)
+            return self._level ^ _chip.read_input(self._id, "button", 0)
 
     def on(self):
         self._set(1)
@@ -325,7 +325,7 @@ class ADC:
         return "ADC(Pin(%d))" % self._pin
 
     def _share(self):
-        return _chip.feel(self._pin, "slider", 0.5)
+        return _chip.read_input(self._pin, "slider", 0.5)
 
     def init(self, atten=ATTN_0DB):
         pass  # the slider covers the whole range, whatever the attenuation
