@@ -30,11 +30,11 @@ FOR := viewer flash web
 
 # Without a screen, the demo runs in the terminal and does not need Qt.
 SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
-DOCS_NEEDS := $(VENV)/docs.installed build/official
+DOCS_NEEDS := $(VENV)/docs.installed images
 
 .DEFAULT_GOAL := help
 .PHONY: help demo flash viewer web setup test test-all lint sim fuzz shrink explore powercuts mutants \
-	soak mqtt home-assistant bench ram regen screenshots platforms docs lock qt clean
+	soak mqtt home-assistant bench ram regen screenshots platforms docs lock images qt clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 16
@@ -57,7 +57,7 @@ setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=
 
 # Tests. Each campaign ends with one line of JSON.
 
-test: $(VENV)/test.installed build/official ## run the fast tests
+test: $(VENV)/test.installed images ## run the fast tests
 	@$(PYTEST) -m "not slow" $(ARGS)
 
 test-all: test lint $(VENV)/docs.installed ## also run the linters and the slow tests
@@ -100,7 +100,7 @@ home-assistant: $(VENV)/test.installed ## test virtual boards with a real Home A
 bench: $(VENV)/test.installed ## measure airtime, latency and failover in the simulator
 	@$(RIGS) bench $(NAME:%=--name %) $(ARGS)
 
-ram: $(VENV)/test.installed build/official ## measure how much of a board's memory raftnow needs
+ram: $(VENV)/test.installed images ## measure how much of a board's memory raftnow needs
 	@$(RIGS) ram $(ARGS)
 
 platforms: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi
@@ -149,8 +149,9 @@ $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
 	$(PIP) --no-compile --no-build-isolation --requirement $<
 	@touch $@
 
-build/official: | $(VENV)/base.installed
-	$(BIN)/python -m rigs.official_images
+# If the download fails, the tests that need the images are skipped.
+images: $(VENV)/base.installed
+	-@$(BIN)/python -m rigs.official_images
 
 # As root on Debian, install Qt's system libraries if they are missing. For other users, the viewer
 # says what to install.

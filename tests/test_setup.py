@@ -1,0 +1,86 @@
+"""The package's layout, and what the make targets install."""
+
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+from importlib import metadata
+
+import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from raftnow.tools.build import ROOT
+
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+DECLARED = PROJECT["project"]["optional-dependencies"] | PROJECT["dependency-groups"]
+DECLARED["base"] = PROJECT["project"]["dependencies"] + DECLARED.pop("build")
+# {make target: the module that its command imports}
+IMPORTS = {
+    "demo": "raftnow.tools.demo.demo",
+    "flash": "raftnow.tools.boards.flash",
+    "viewer": "raftnow.host_ui.viewer.app",
+    "web": "raftnow.host_ui.web_server",
+    "fuzz": "rigs.app_runs",
+    "mutants": "rigs.mutants.campaign",
+    "bench": "rigs.bench.report",
+    "ram": "rigs.ram.measure",
+}
+IMPORT_WITHOUT = """
+import importlib, sys
+sys.modules.update(dict.fromkeys(sys.argv[2:]))
+importlib.import_module(sys.argv[1])
+"""
+
+
+def python(*arguments: str, cwd=ROOT) -> str:
+    done = subprocess.run([sys.executable, *arguments], cwd=cwd, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def locked(name: str) -> set[str]:
+    """Return the packages that requirements/`name`.txt pins with a hash."""
+    text = (ROOT / "requirements" / (name + ".txt")).read_text()
+    return set(re.findall(r"^([\w.-]+)==.*\n +--hash=", text, re.M))
+
+
+def test_core_imports_nothing_from_the_other_packages():
+    code = "import sys, raftnow.raft.auth, raftnow.raft.core; print(*sys.modules)"
+    modules = python("-c", code).split()
+    ours = {name.split(".")[1] for name in modules if name.startswith("raftnow.")}
+    assert ours == {"raft", "_cryptolib"} and "cryptolib" not in modules
+
+
+def test_clone_without_symbolic_links_can_be_imported(tmp_path):
+    """Git for Windows writes each link as a plain file that contains its target."""
+    shutil.copytree(ROOT / "raftnow", tmp_path / "raftnow", symlinks=True)
+    for link in [path for path in (tmp_path / "raftnow").iterdir() if path.is_symlink()]:
+        link.unlink()
+        link.write_text("../" + link.name)
+    shutil.copytree(ROOT / "raft", tmp_path / "raft")
+    code = "import raftnow.raft.core as core; print(core.__file__)"
+    assert python("-c", code, cwd=tmp_path).strip() == str(tmp_path / "raft" / "core.py")
+
+
+@pytest.mark.parametrize("name", DECLARED)
+def test_lock_file_pins_every_declared_dependency(name):
+    declared = {canonicalize_name(Requirement(line).name) for line in DECLARED[name]}
+    assert declared - locked(name) == set(), "run 'make lock'"
+
+
+@pytest.mark.slow
+@pytest.mark.needs("qt")
+@pytest.mark.parametrize("target", IMPORTS)
+def test_make_target_installs_everything_that_its_command_imports(target):
+    command = ["make", "--dry-run", "--always-make", target]
+    recipe = subprocess.check_output(command, cwd=ROOT, text=True)
+    installed = {"raftnow"}.union(*map(locked, re.findall(r"requirements/(\w+)\.txt", recipe)))
+    missing = [
+        module
+        for module, packages in metadata.packages_distributions().items()
+        if installed.isdisjoint(map(canonicalize_name, packages))
+    ]
+    assert "zensical" in missing
+    python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
