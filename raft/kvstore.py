@@ -127,7 +127,7 @@ def _packed(value: "Value | None") -> bytes:
     if value is None:
         return b"\xff"
     if type(value) is not int:  # excludes bool, which is an int only on CPython
-        raise ValueError("a value is an integer or a string, not %r" % (value,))
+        raise ValueError("a value must be an integer or a string, not %r" % (value,))
     if 0 <= value <= _SMALL_MAX:
         return pack("B", _ZERO + value)
     if not -1 <= value >> 31 <= 0:

@@ -27,7 +27,7 @@ def _types(expected: type, names: str) -> dict[str, type]:
 
 
 _TOP = _Table(
-    "at the top of the file, above all lines in brackets",
+    "at the top of the file (before any [section])",
     _types(str, "name secret next_secret rate host link ssid password")
     | _types(int, "channel port generation secret_number")
     | _types(dict, "settings gateway boards")
@@ -35,17 +35,17 @@ _TOP = _Table(
     required=("name", "secret", "nodes"),
 )
 _SETTINGS = _Table(
-    "below the line [settings]",
+    "under [settings]",
     _types(int, "button led watchdog_s txpower bytes_max")
     | {"led_low": bool}
     | {name: type(one.default) for name, one in inspect.signature(Settings).parameters.items()},
 )
 _GATEWAY = _Table(
-    "below the line [gateway]",
+    "under [gateway]",
     _types(str, "wifi wifi_password broker user password") | {"port": int, "entities": dict},
 )
 _BOARD = _Table(
-    "below the line [boards.<MAC address>]",
+    "under [boards.<MAC address>]",
     {"role": str}
     | _types(int, "id incarnation secret_number")
     | _types(bool, "is_ready was_erased"),
@@ -56,10 +56,10 @@ _TABLES = (_TOP, _SETTINGS, _GATEWAY, _BOARD)
 _T = TypeVar("_T")
 _TYPE_NAMES = {
     str: "a string in quotes",
-    int: "an integer, without quotes",
+    int: "an integer, without quotes or a decimal point",
     bool: "true or false, without quotes",
     list: "a list, like [1, 2, 3]",
-    dict: "a table: a line in brackets, with its settings below",
+    dict: "a table: a [section] header, followed by its settings",
 }
 # The firmware's errors start with a config.json name. These names differ in cluster.toml.
 _NAMES_IN_FILE = {
@@ -90,7 +90,7 @@ def check(values: dict[str, Any]) -> None:
         _check_options(key, options)
     for chip, board in values.get("boards", {}).items():
         _check_type("%r in [boards]" % chip, board, dict)
-        where = "below the line [boards.%s]" % repr(chip)[1:-1]
+        where = "under [boards.%s]" % repr(chip)[1:-1]
         _check_table(board, _BOARD._replace(where=where))
 
 

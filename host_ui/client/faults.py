@@ -41,7 +41,7 @@ KINDS = {
     "reboot": ("the node restarts", REBOOT),
     "step-down": ("the leader steps down", STEP_DOWN),
     "time-out": ("the node's election timer expires", TIME_OUT),
-    "heal": ("all faults end", HEAL),
+    "heal": ("all network faults end", HEAL),
     "transfer": ("the node becomes the leader", None),
     "add": ("the node becomes a voter", None),
     "remove": ("the node is removed from the cluster", None),
@@ -92,7 +92,7 @@ class Fault:
 
     def _validation_error(self):
         if self.kind not in KINDS:
-            return "there is no such fault, only %s" % ", ".join(KINDS)
+            return "no such fault; choose one of %s" % ", ".join(KINDS)
         nodes = self.nodes
         for node in nodes:
             if not 0 < node < FIRST_CLIENT_ID:
@@ -158,7 +158,8 @@ def parse(text):
     while at < len(rest):
         match = _TOKEN.match(rest, at)
         if match is None:
-            raise FaultError("%s: cannot read '%s'" % (kind, rest[at:].strip()))
+            what = "%s: cannot read '%s'; examples: 'mute 3 for 10 s', 'partition 1 2 / 3'"
+            raise FaultError(what % (kind, rest[at:].strip()))
         between, lasts, number, unit, node = match.groups()
         if between:
             groups.append([])

@@ -315,7 +315,7 @@ class Link:
 
     def _leaderless(self, timeout_s):
         nodes = ", ".join(map(str, sorted(self.client.nodes)))
-        why = self.diagnosis() or "nodes %s are up: 'raftnow status' says what to do" % nodes
+        why = self.diagnosis() or "nodes %s are up; run 'raftnow status' for details" % nodes
         return "no leader within %g s: %s" % (timeout_s, why)
 
     def diagnosis(self):
@@ -348,7 +348,7 @@ class Link:
             LinkError: If none arrives within `timeout_s`. The message includes a diagnosis.
         """
         if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
-            raise LinkError(self.diagnosis() or "no node answers: 'raftnow status' says what to do")
+            raise LinkError(self.diagnosis() or "no node answers: run 'raftnow status' for details")
 
     def ask(self, what, node, key, values, timeout_s):
         """Write to `key` and wait for the result, like `change`.

@@ -117,8 +117,8 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
 @pytest.mark.parametrize(
     "text, location",
     [
-        ("led = 2\n" + TABLES, r"'led' below the line \[settings"),
-        (NOTED + "led = 2\n", r"'led' below the line \[settings"),
+        ("led = 2\n" + TABLES, r"'led' under \[settings"),
+        (NOTED + "led = 2\n", r"'led' under \[settings"),
         (TABLES + "faults = true\n", "'faults' at the top"),
     ],
 )

@@ -58,7 +58,7 @@ def push(
         firmware = read_firmware(link, link.wait_leader(ANSWER_S))
         app = load(file, is_source=firmware is not None and not firmware.hashes)
         size_kb = len(app.bundle) / 1024
-        progress("%s: %.1f KB for %d nodes" % (app.name, size_kb, len(members)))
+        progress("sending %s (%.1f KB) to %d nodes" % (app.name, size_kb, len(members)))
         holders = send(link, app, list(members))
         change(link, members, holders, app.number)
 
@@ -120,9 +120,9 @@ def _fail_as_replaced(reports: dict[int, AppStatus | None], number: int) -> None
         for node, report in reports.items()
     }
     if not any(errors.values()):
-        fail("the nodes run another app, and report no error of this one: try again")
+        fail("the nodes run a different app, and report no error for this one: try again")
     echo("\n".join(app_error_texts(errors)))
-    fail("it fails on most nodes, so all nodes went back to the previous app")
+    fail("the new app failed on most nodes, so all nodes went back to the previous app")
 
 
 def read_running(link: Link, members: list[int]) -> dict[int, AppStatus | None]:

@@ -31,7 +31,7 @@ def fault(
     transfer 3             node 3 becomes the leader
     remove 3, add 3        remove node 3, or make it a voter
     kill 3, start 3        in the demo: power node 3 off or on
-    heal                   end all faults
+    heal                   end network faults; a killed node stays off
 
     You can write 'leader' instead of an id. Most faults last one minute,
     unless you give a duration: mute 3 for 10 s.

@@ -33,7 +33,10 @@ def get(
         str, typer.Argument(help="The name or number of a key. Omit it to show all keys.")
     ] = "",
     node: Annotated[
-        int, typer.Option(help="Do a linearizable (up-to-date) read through this node.")
+        int,
+        typer.Option(
+            help="Do a linearizable (up-to-date) read through this node.", show_default=False
+        ),
     ] = 0,
     as_json: Json = False,
     cluster: ClusterFile = "",
@@ -54,7 +57,7 @@ def get(
                 link.run(lambda: node_ids <= set(link.stores()), ANSWER_S / 2)
                 held = link.stores()
                 if not held:
-                    fail(link.diagnosis() or "no node answers: 'raftnow status' says what to do")
+                    fail(link.diagnosis() or "no node answers: run 'raftnow status' for details")
         except ValueError as error:
             fail(error)
         leader = link.leader()
@@ -68,7 +71,7 @@ def get(
         return
     columns = [values for _, values in held.values()]
     if wanted is not None and not any(wanted in column for column in columns):
-        fail("there is no %s: 'raftnow get' shows all keys" % key_text(wanted))
+        fail("there is no key %s: 'raftnow get' shows all keys" % value_text(wanted))
     keys = [wanted] if key else dict.fromkeys(one for column in columns for one in column)
     rows = [["", *("node %d" % node_id for node_id in held)]]
     for one in keys:

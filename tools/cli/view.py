@@ -215,7 +215,9 @@ def lesson(
 def play(
     name: Annotated[
         str,
-        typer.Argument(help="A scenario's name, or a file. Omit it to list names and commands."),
+        typer.Argument(
+            help="A lesson's name, or a scenario file. Omit it to list lessons and commands."
+        ),
     ] = "",
 ):
     """Play a scenario, and print what happens.
@@ -232,7 +234,8 @@ def play(
     except scenario.ScenarioError as error:
         fail(str(error))
     except (OSError, UnicodeDecodeError) as error:
-        fail("cannot read %s: %s" % (name, getattr(error, "strerror", None) or error))
+        why = getattr(error, "strerror", None) or error
+        fail("cannot read %s: %s; 'raftnow play' lists the lessons" % (name, why))
 
 
 @group.command()
