@@ -17,7 +17,7 @@ def _weak(world):
 
 
 LAYOUTS = {
-    "all hear all": lambda world: None,
+    "fully connected": lambda world: None,
     "a chain of five": lambda world: world.partition([[1, 2], [2, 3], [3, 4], [4, 5]]),
     "two cells, node 3 in both": lambda world: world.partition([[1, 2, 3], [3, 4, 5]]),
     "two weak batteries": _weak,

@@ -195,6 +195,11 @@ def test_unavailable_voter_leaves_no_fault_tolerance(known, what):
     assert found["state"] == status.DEGRADED and found["may_fail"] == 0
 
 
+def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
+    found = status.build_summary(Model(), None, {}, COUNTS | {"switched_off": [1, 2]}, 0)
+    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in status.lines(found)
+
+
 def test_status_explains_how_to_start_a_switched_off_simulated_node():
     found = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
     assert found["problems"][0] == {
