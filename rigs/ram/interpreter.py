@@ -260,7 +260,7 @@ def with_firmware(sources: dict[str, bytes]) -> bytes:
     return freeze(official, build.modules() | more)
 
 
-def _stop_after(limit_s: float, cpu: unicorn.Uc, returned: threading.Event) -> None:
+def _stop_after(limit_s: float, cpu: Uc, returned: threading.Event) -> None:
     """Stop an endless loop. The limit is CPU time, which a busy host does not use up; counting
     instructions would slow the emulator down."""
     end_s = time.process_time() + limit_s
