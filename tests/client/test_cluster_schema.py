@@ -118,7 +118,7 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
         (("settings", "id"), 1, "write 'id' under [boards."),
         (("broker",), "10.0.0.1", "write 'broker' under [gateway]"),
         (("gateway", "led"), 2, "write 'led' under [settings]"),
-        (("port",), 0, ": port is"),
+        (("port",), 0, ": port must be an integer from 1 to 65535"),
         (("settings", "zzz"), 1, "remove it, or use one of"),
     ],
 )

@@ -43,7 +43,7 @@ def test_scenario_separators_are_accepted():
     "text, why",
     [
         ("", "no such fault"),
-        ("mutee 3", "only mute, deafen"),
+        ("mutee 3", "one of mute, deafen"),
         ("mute", "name a node"),
         ("mute 300", "1 to 223"),
         ("pause 3 500", "500 ms"),
