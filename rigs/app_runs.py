@@ -278,7 +278,7 @@ class FuzzedWorld(AppWorld):
     def _on_console(self, node_id: int, text: str) -> None:
         before, self._said[node_id] = self._said.get(node_id, ""), text
         self.note(
-            "app_backoff", before.endswith("again in 60 s") and text == "started raises_on_one"
+            "app_backoff", before.endswith("restarts in 60 s") and text == "started raises_on_one"
         )
         for sign, timer in _SIGNS.items():
             self.note(timer, sign in text)
