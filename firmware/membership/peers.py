@@ -194,7 +194,9 @@ class Peers:
 
     def _forget(self, sender: int, clock_ms: int) -> None:
         """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again."""
-        accepted_ms = min(clock_ms, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_LATE_MS)
+        # A HELLO echoes our `seq`, which runs ahead of the clock in a burst or a clock stop.
+        sent_ms = max(clock_ms, self._codec.seq)
+        accepted_ms = min(sent_ms, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_LATE_MS)
         self._forgotten_seq = max(self._forgotten_seq, accepted_ms)
 
     # Verification.
