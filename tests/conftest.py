@@ -25,9 +25,10 @@ pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt
 
 def pytest_collection_modifyitems(items):
     """Run all tests of a file in one process, since they may share expensive fixtures."""
-    # The longest files start first, so that no worker is left running alone at the end.
-    items.sort(key=lambda item: item.path.parent.name not in ("boards", "virtual"))
+    # The longest files start first, so that no worker is left running alone at the end. The install
+    # page has real timeouts, so it waits until the many processes of virtual clusters are gone.
     items.sort(key=lambda item: item.path.stem != "test_install")
+    items.sort(key=lambda item: item.path.parent.name not in ("boards", "virtual"))
     for item in items:
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))

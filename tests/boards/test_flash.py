@@ -7,6 +7,7 @@ import re
 import socket
 import unittest.mock
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from esptool import ESPLoader, FatalError
@@ -598,3 +599,20 @@ def test_path_traversal_in_a_board_backup_is_rejected(tmp_path):
     with pytest.raises(BoardError, match="leads out of"):
         run._save(Thief(), provision.BoardIdentity("0123456789ab", ""))
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
+
+
+def test_board_gets_one_full_attempt_after_a_long_wait_for_its_port(monkeypatch):
+    """In a browser, the user may take longer to select the port than a board may take to boot."""
+    clock_s = [0.0]
+    board = SimpleNamespace(stop=lambda: None)
+
+    def open_port(name):
+        if clock_s[0]:
+            return board
+        clock_s[0] = 2 * flash._START_S
+        raise BoardError("the board is gone")
+
+    clock = SimpleNamespace(monotonic=lambda: clock_s[0], sleep=lambda seconds: None)
+    monkeypatch.setattr(flash, "time", clock)
+    monkeypatch.setattr(flash, "SerialBoard", open_port)
+    assert flash._connect(SimpleNamespace(name="port", find_again=lambda: None)) is board

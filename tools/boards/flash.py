@@ -429,6 +429,8 @@ def _connect(port):
     """
     end = time.monotonic() + _START_S
     while True:
+        # In a browser, an attempt may spend all the time waiting for the user to select the port.
+        is_last_attempt = time.monotonic() >= end
         try:
             board = SerialBoard(port.name)
             try:
@@ -438,7 +440,7 @@ def _connect(port):
                 board.close()
                 raise
         except BoardError:
-            if time.monotonic() >= end:
+            if is_last_attempt:
                 raise
             time.sleep(0.2)
             port.find_again()
