@@ -5,6 +5,8 @@ import pytest
 from raftnow.firmware.apps import runner
 from raftnow.firmware.gateway import gateway
 from raftnow.tools.sim import campaign
+from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.world import World
 from rigs import app_runs
 from rigs.app_runs import EVERY, FIRST_SEED, PLANS, TIMERS
 
@@ -45,3 +47,19 @@ def test_gateway_that_never_retries_is_detected_reproducibly(monkeypatch):
     first = app_runs.run(FIRST_SEED)
     assert "a change from the broker" in first["violation"]["facts"]
     assert app_runs.run(FIRST_SEED, first["nodes"])["hash"] == first["hash"]
+
+
+def test_final_write_is_repeated_if_its_node_restarts():
+    """An app may call machine.reset() after the faults are healed. That was a false alarm."""
+    world = World(1, nodes=3)
+    propose = world.propose
+
+    def propose_and_restart(node_id, command):
+        world.propose = propose
+        proposal = propose(node_id, command)
+        world.reset(node_id)
+        return proposal
+
+    world.propose = propose_and_restart
+    settle(world)
+    assert world.propose == propose

@@ -518,13 +518,21 @@ def _committed_everywhere(world):
     """Return a predicate that retries a write on the leader until all nodes have applied it."""
     workload = Workload(world.nodes[1].config.new_state_machine())
     tries = []
+    boots = []  # of the node at each try
+
+    def has_failed():
+        last = tries[-1]
+        if not last.code:  # an app may restart its node, which then never answers
+            return world.nodes[last.node].boots != boots[-1]
+        return last.code != COMMITTED
 
     def done():
-        if not tries or (tries[-1].code or COMMITTED) != COMMITTED:
+        if not tries or has_failed():
             leader = world.leader()
             if leader is None:
                 return False
             command = workload.unconditional_command(_LAST_VALUES + len(tries))
+            boots.append(world.nodes[leader].boots)
             tries.append(world.propose(leader, command))
         return tries[-1].code == COMMITTED and world.checks.all_equal()
 
