@@ -1,11 +1,12 @@
-"""The Raft core of raftnow: the protocol and the key-value store, without any I/O.
+"""The Raft core of raftnow: the consensus protocol and the wire format, without any I/O.
 
 The clock, radio, flash and random numbers are injected, so the same files run on an ESP32, on
 virtual boards, in the simulator and in the tests. `raft.core` describes what a driver must do, and
 `raft.interfaces` what it must provide. Here, three nodes elect a leader and replicate one write:
 
 >>> from random import Random
->>> from raftnow.raft import auth, core, kvstore, membership, message, settings, wire
+>>> from raftnow.firmware.store import kvstore
+>>> from raftnow.raft import auth, core, membership, message, settings, wire
 >>> voters = membership.Configuration([(node_id, 1, message.VOTER, 0) for node_id in (1, 2, 3)])
 >>> nodes = {}
 >>> for node_id in (1, 2, 3):

@@ -31,7 +31,7 @@ Value = int | str
 
 
 class StateMachine(Protocol):
-    """The replicated state machine (§2), such as `raft.kvstore.KeyValueStore`.
+    """The replicated state machine (§2), such as the key-value store in `firmware.store`.
 
     It must be deterministic: the same commands in the same order give the same results, snapshots
     and digests, on every node and with every firmware version. So it must not depend on clocks,

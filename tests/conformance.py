@@ -8,8 +8,8 @@ from examples.lampplan import LampPlan
 from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.radio import espnow
 from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.interfaces import Radio, StateMachine, Storage
-from raftnow.raft.kvstore import KeyValueStore
 
 
 def state_machine(implementation: KeyValueStore | LampPlan) -> StateMachine:

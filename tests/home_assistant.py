@@ -9,7 +9,7 @@ import importlib
 import json
 import tempfile
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from tests.portable.test_gateway import GatewayTestbed
 
 VALUES = {"a b": 3, "lamp": "on", "ü/+#": "hello"}

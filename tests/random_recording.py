@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.recording import Note
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.message import (
     ACK,
     APPEND,

@@ -12,9 +12,9 @@ import pytest
 import raftnow
 from raftnow import raft
 from raftnow.collector import protocol
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.raft import wire
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.world import World

@@ -36,7 +36,7 @@ def test_a_failure_is_noticed():
 
 REPLACE_A_COMMITTED_ENTRY = """
 from raftnow.raft.core import Raft
-from raftnow.raft.kvstore import KeyValueStore
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.membership import Configuration
 from raftnow.raft.settings import Settings
 

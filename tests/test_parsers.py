@@ -20,11 +20,11 @@ from raftnow.firmware.admin import MEMBERS
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.store.kvstore import KeyValueStore, add_command, delete_command, set_command
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.raft import membership, wire
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.kvstore import KeyValueStore, add_command, delete_command, set_command
 from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VOTER, Message
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.results import RESULT_TEXTS

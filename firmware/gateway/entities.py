@@ -23,8 +23,8 @@ from raftnow.firmware.gateway.mqtt import (
     STATE_OPTIONS,
     MqttClient,
 )
+from raftnow.firmware.store.kvstore import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set_command
 from raftnow.raft import message as codes
-from raftnow.raft.kvstore import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set_command
 from raftnow.raft.message import const
 from raftnow.raft.results import RESULT_TEXTS
 

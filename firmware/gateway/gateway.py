@@ -20,9 +20,9 @@ from struct import pack, unpack
 from raftnow.firmware import admin
 from raftnow.firmware.config_values import ConfigError, is_decimal, pop_int, pop_string
 from raftnow.firmware.metadata import GATEWAY, with_field
+from raftnow.firmware.store.kvstore import check_key
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
-from raftnow.raft.kvstore import check_key
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
 

@@ -1,11 +1,10 @@
-"""Parsing and formatting of the store's keys, values and commands (raft/kvstore.py)."""
+"""Parsing and formatting of the store's keys, values and commands (firmware/store/kvstore.py)."""
 
 import json
 import re
 
 from raftnow.firmware.gateway.entities import typed
-from raftnow.host_ui.client.printing import printable
-from raftnow.raft.kvstore import (
+from raftnow.firmware.store.kvstore import (
     ADD,
     CAS,
     KeyValueStore,
@@ -15,6 +14,7 @@ from raftnow.raft.kvstore import (
     parse,
     set_command,
 )
+from raftnow.host_ui.client.printing import printable
 from raftnow.raft.message import (
     COMMAND,
     CONFIGURATION,

@@ -33,8 +33,8 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from operator import attrgetter
 
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.store_text import Key, Value, value_text
-from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import (
     COMMITTED,
     INDETERMINATE,
@@ -198,7 +198,8 @@ def by_key(history: OperationHistory) -> dict[Key, list[Operation]]:
 def value_after(kind: str, arguments: tuple, present: object) -> tuple[object, int]:
     """Return (new value, result code) of a write to a key whose value is `present`.
 
-    This is the sequential specification: the rules of raft/kvstore.py, without its size limit.
+    This is the sequential specification: the rules of firmware/store/kvstore.py, without its size
+    limit.
     """
     if kind == "set":
         return arguments[0], COMMITTED

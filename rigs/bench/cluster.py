@@ -6,7 +6,7 @@ from math import cos, pi, sin
 
 from raftnow.firmware.radio.airtime import FAR
 from raftnow.firmware.storage import ring_storage
-from raftnow.raft.kvstore import STRING_MAX_BYTES, set_command
+from raftnow.firmware.store.kvstore import STRING_MAX_BYTES, set_command
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.rates import MBITS, airtime_us

@@ -15,8 +15,8 @@ may be cut between two steps, or within a step just before or after the flash wr
 import marshal
 from functools import cache
 
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.core import Busy, Raft
-from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (
     ACK,

@@ -8,8 +8,8 @@ import sys
 
 from raftnow.firmware.radio.neighbours import Neighbours
 from raftnow.firmware.replica import Replica
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft.core import Raft
-from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import VOTER
 from raftnow.raft.settings import Settings

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from raftnow.firmware.storage.ring_storage import RingStorage
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.sessions import SESSIONS_MAX
 from raftnow.tools.build import ROOT

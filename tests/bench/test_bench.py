@@ -7,7 +7,7 @@ import pytest
 from rich.console import Console
 
 from raftnow.firmware.radio.airtime import FAR, FARTHEST
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us

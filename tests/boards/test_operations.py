@@ -8,12 +8,12 @@ from typer.testing import CliRunner
 
 from raftnow.collector import protocol
 from raftnow.firmware.admin import MEMBERS
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client import requests as client_requests
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
-from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import (
     APPEND,
     COMMITTED,

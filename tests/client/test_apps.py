@@ -7,10 +7,10 @@ from raftnow.firmware import metadata
 from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RUN, APP_STATUS
 from raftnow.firmware.apps import app_files
 from raftnow.firmware.storage import nvs
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.requests import DONE
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK, COMMITTED, POLL, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_storage import MemoryFiles

@@ -8,11 +8,11 @@ from raftnow.collector import protocol
 from raftnow.firmware.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.membership.peers import echo, find_echo
 from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client import requests, store_text
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.reads import TURNS
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
     ACCEPTED,
     ACK,

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftnow.firmware.store.kvstore import add_command, check_key, set_command
 from raftnow.host_ui.client.store_text import (
     CHANGES,
     change_text,
@@ -15,7 +16,6 @@ from raftnow.host_ui.client.store_text import (
     read_values,
     value_text,
 )
-from raftnow.raft.kvstore import add_command, check_key, set_command
 from raftnow.raft.message import COMMAND, NOOP, SESSION_COMMAND
 from raftnow.raft.sessions import commands_entry, metadata_fence
 

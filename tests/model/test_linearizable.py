@@ -8,9 +8,9 @@ import pytest
 from hypothesis import event, given, settings
 from hypothesis import strategies as st
 
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.store_text import CHANGES
 from raftnow.host_ui.model.linearizable import Operation, OperationHistory, check
-from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, NOT_AN_INTEGER, STALE
 
 CODES = {"committed": COMMITTED, "indeterminate": INDETERMINATE, "not-an-integer": NOT_AN_INTEGER}

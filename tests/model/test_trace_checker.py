@@ -3,13 +3,13 @@
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import ReceivedFrame, decrypted_frame
 from raftnow.host_ui.model import trace_checker
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.trace_checker import TraceChecker
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
     ACK,
     APPEND,

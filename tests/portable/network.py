@@ -3,10 +3,10 @@
 Runs on CPython and on MicroPython.
 """
 
+from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft.acks import reply_if_due
 from raftnow.raft.auth import SecretRing
 from raftnow.raft.core import Raft
-from raftnow.raft.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft.membership import Configuration, change, change_role
 from raftnow.raft.message import (
     ACK,

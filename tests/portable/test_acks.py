@@ -1,6 +1,6 @@
 """Ack scheduling, overheard commit and retransmission (docs/protocol.md)."""
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import MEMBERS_MAX, Configuration
 from raftnow.raft.message import (
     ACK,

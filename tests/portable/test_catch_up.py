@@ -1,6 +1,6 @@
 """Candidate catch-up (docs/protocol.md): a voter sends a lagging candidate its missing entries."""
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import ACK, CATCH_UP, COMMAND, CONFIGURATION, NOBODY, VOTE_REQUEST
 from tests.portable.network import LONG_MS, make_message, raises, voters_of, with_leader
 

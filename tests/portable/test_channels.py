@@ -2,8 +2,8 @@
 
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.channels import Channels
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft.core import Raft
-from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import ADMIN_REQUEST, ANNOUNCE, DISCOVER, LEARNER, NOBODY, VOTER
 from raftnow.raft.proposals import Proposals

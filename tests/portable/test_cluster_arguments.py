@@ -5,7 +5,7 @@ silently. tests/test_cluster_arguments.py draws random ones on CPython.
 """
 
 from raftnow.firmware.cluster import Cluster
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import LEASE, LINEARIZABLE, STALE
 from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.test_cluster import CALL_MS, Nodes

@@ -1,7 +1,7 @@
 """Leader election (§5.2, §5.4.1; thesis 3.10, 4.2.3, 6.2, 9.6), with one test per rule."""
 
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft.core import Raft
-from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.message import (
     CANDIDATE,
     FOLLOWER,

@@ -1,7 +1,7 @@
 """Epoch rollover: frame numbers run out after 12 days, and encryption must never reuse one."""
 
 from raftnow.collector.finder import ChannelFinder
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED, LEADER
 from tests.portable.testbed import SECRET, FakeRadio, Testbed
 

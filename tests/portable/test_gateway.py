@@ -11,7 +11,7 @@ from raftnow.firmware.gateway.gateway import (
     read_status,
 )
 from raftnow.firmware.gateway.mqtt import MqttClient
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import raises

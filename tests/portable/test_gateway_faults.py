@@ -3,8 +3,8 @@
 from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_of, level, typed
 from raftnow.firmware.gateway.gateway import ACTIVE
 from raftnow.firmware.gateway.mqtt import RECEIVE_MAXIMUM
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST
 from raftnow.tools.sim.memory_broker import is_legal_topic
 from tests.portable.test_gateway import GatewayTestbed

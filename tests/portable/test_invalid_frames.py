@@ -1,6 +1,6 @@
 """Frame validation rule: frames that no correct member can send are ignored; logs are bounded."""
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
     ACK,
     APPEND,

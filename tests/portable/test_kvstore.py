@@ -1,6 +1,6 @@
 """The store: every operation, every rejection, and the same bytes on both interpreters."""
 
-from raftnow.raft.kvstore import (
+from raftnow.firmware.store.kvstore import (
     BYTES_MAX,
     KEY_MAX_BYTES,
     STRING_MAX_BYTES,

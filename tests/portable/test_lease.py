@@ -3,7 +3,7 @@
 All nodes use the Network's clock, so all times are exact to the millisecond.
 """
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import change_role
 from raftnow.raft.message import (
     ACK,

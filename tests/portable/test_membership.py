@@ -3,9 +3,9 @@
 Sources: thesis 4; Ongaro 2015; the quorum counting and node identity rules.
 """
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import member_timers, membership
 from raftnow.raft.core import Busy
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.membership import ChangePending, Configuration, change, change_role, decode
 from raftnow.raft.message import (
     ACK,

@@ -1,7 +1,7 @@
 """The cluster metadata: channel, app and others (raft.sessions)."""
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.settings import Settings
 from tests.portable.network import raises, with_leader
 

@@ -1,6 +1,6 @@
 """Any node forwards a command to the leader, and it is applied once."""
 
-from raftnow.raft.kvstore import add_command, set_command
+from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.raft.message import (
     ACCEPTED,
     BAD_COMMAND,

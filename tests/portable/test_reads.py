@@ -1,6 +1,6 @@
 """Linearizable reads (§8; thesis 6.4): a read sees every write that finished before it began."""
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
     ACK,
     BUSY,

@@ -3,7 +3,7 @@
 from raftnow.firmware import metadata
 from raftnow.firmware.config import Config
 from raftnow.firmware.membership.recovery import MustRejoin
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
     HELLO,
     LEADER,

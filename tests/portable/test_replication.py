@@ -1,7 +1,7 @@
 """Log replication (§5.3) and the commit rule (§5.4.2), with one test per rule."""
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy, NotLeader
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.membership import may_change
 from raftnow.raft.message import (
     ACK,

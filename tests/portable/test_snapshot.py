@@ -1,7 +1,7 @@
 """Snapshots (§7): log compaction, and catching up followers that lag behind the log."""
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import APPEND, COMMAND, SNAPSHOT, SNAPSHOT_ACK, SUCCESS
 from raftnow.raft.replication import on_append
 from raftnow.raft.settings import Settings

@@ -6,8 +6,8 @@ from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.airtime import FAST
 from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import (
     COMMITTED,
     EVERYONE,

@@ -6,8 +6,8 @@ import pytest
 
 from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.radio.neighbours import Neighbours, decode
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.kvstore import set_command
 from raftnow.raft.message import ANNOUNCE, COMMITTED, DISCOVER, Message
 from raftnow.raft.wire import Codec
 from raftnow.tools.sim.world import CLUSTER, OUTSIDER, SECRET_HEX, World

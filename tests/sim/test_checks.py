@@ -12,9 +12,9 @@ import pytest
 
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.membership.peers import Peers
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft import acks, core, election, replication, sessions, snapshot
 from raftnow.raft.core import Raft
-from raftnow.raft.kvstore import KeyValueStore, set_command
 from raftnow.raft.log import Log
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (

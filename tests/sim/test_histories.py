@@ -1,6 +1,6 @@
 """The linearizability check of the simulator's client history."""
 
-from raftnow.raft.kvstore import add_command, cas_command, delete_command, set_command
+from raftnow.firmware.store.kvstore import add_command, cas_command, delete_command, set_command
 from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import settle

@@ -8,7 +8,7 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
     ANNOUNCE,
     COMMITTED,

@@ -2,7 +2,7 @@
 
 import itertools
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import ACK, COMMITTED
 from raftnow.tools.sim.timing import LOOPS, SECTORS, SLEEPS, SPINS, TABLE, TICK_US, Timing
 from raftnow.tools.sim.world import World

@@ -4,7 +4,7 @@
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLabel, QToolTip
 
-from raftnow.raft.kvstore import set_command
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMAND
 from tests.demo_cluster import DemoCluster
 from tests.model.test_trace_checker import FrameSequence, appends, applied

@@ -2,8 +2,8 @@
 
 import pytest
 
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.viewer.tour import STEPS, Tour
-from raftnow.raft.kvstore import set_command
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.world import World
 

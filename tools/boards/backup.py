@@ -8,10 +8,10 @@ A value is an integer or a string. A backup may be edited by hand.
 import json
 import time
 
+from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.store_text import change_text, read_key
-from raftnow.raft.kvstore import delete_command, set_command
 from raftnow.tools.boards import BoardError
 
 READ_S = 10

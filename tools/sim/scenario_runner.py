@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass
 
 from raftnow.firmware.storage.journal import Journal
-from raftnow.raft.kvstore import add_command, cas_command, set_command
+from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
 from raftnow.raft.message import (
     CANDIDATE,
     COMMAND,

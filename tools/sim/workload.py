@@ -3,7 +3,7 @@
 Most writes carry a unique value, so that each can be recognised wherever it is applied.
 """
 
-from raftnow.raft.kvstore import (
+from raftnow.firmware.store.kvstore import (
     KEY_MAX_BYTES,
     STRING_MAX_BYTES,
     add_command,

@@ -6,11 +6,11 @@ the main loop polls `step`.
 
 import time
 
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED
 from raftnow.host_ui.model.linearizable import Operation, OperationHistory
-from raftnow.raft.kvstore import KeyValueStore
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 
 KEYS = [*range(6), *"abcdef"]

@@ -1,0 +1,1 @@
+"""The replicated key-value store: the state machine that the Raft core drives."""
