@@ -70,7 +70,7 @@ class EspNowRadio:
         self._rxbuf_bytes = rxbuf_bytes
         self._ahead = 0  # upper bound on the frames in the transmit queue
         self._answered = 0  # frames that the Wi-Fi driver has sent or discarded
-        self._answered_ms = 0  # when `_answered` last changed
+        self._answered_ms = 0  # when `_answered` last changed, or the queue was last empty
         self._failures = 0  # consecutive failures of `send`
         self._recoveries = 0  # restarts of ESP-NOW since a frame was last sent
         # recvinto fills in MAC, message, RSSI and ticks, and reuses the bytearray.
@@ -145,7 +145,7 @@ class EspNowRadio:
         except OSError:
             self.rate = FAR
         self.espnow.add_peer(BROADCAST)
-        self._ahead = 0
+        self._ahead = _QUEUE_MAX  # so that the first `send` starts the timer for a stuck queue
 
     def off(self):
         """Switch ESP-NOW off, which frees its receive buffer."""
@@ -243,6 +243,8 @@ class EspNowRadio:
             self._answered = answered
             self._answered_ms = now_ms
             self._recoveries = 0
+        elif packets == answered:
+            self._answered_ms = now_ms
         elif time.ticks_diff(now_ms, self._answered_ms) > _STUCK_MS:
             self._answered_ms = now_ms
             self._recover()  # stuck frames would otherwise block the queue forever

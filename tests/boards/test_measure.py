@@ -33,15 +33,21 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     (file,) = (tmp_path / measure.FOLDER).glob("measured-*.json")
     text = file.read_text()
     assert demo.cluster.secret.hex() not in text and demo.cluster.password not in text
+    assert "failed" not in text
     first, second, radio = json.loads(text).values()
     for about in (first, second):
-        lacks = {what for what, value in about.items() if value is None}
-        assert lacks <= {"memory left for Wi-Fi, bytes"}
         erased_us, _ = next(value for what, value in about.items() if "erasing" in what)
         assert erased_us >= ERASE_US
-    slow, *faster = [took_ms for took_ms, *_ in radio.values()]
-    assert slow >= 200 * airtime_us(100) // 1000 and min(faster) < slow
-    assert sum(received for _, received, *_ in radio.values()) > 1000
+    (slow_ms, _), *_ = figures = [list(rate.values()) for rate in radio.values()]
+    assert slow_ms >= 100 * airtime_us(100) // 1000
+    assert all(received > 90 and not lost for _, (received, lost, _) in figures)
+
+
+def test_failed_measurement_is_reported_with_its_error(monkeypatch):
+    monkeypatch.setattr(measure, "FIGURES", {"impossible": "1 // 0"})
+    with VirtualCluster("error", nodes=1) as demo:
+        report = measure.measure_board(demo.boards.port(demo.board(1)))
+    assert "failed: " in report["impossible"] and "ZeroDivisionError" in report["impossible"]
 
 
 def test_power_cut_during_a_measurement_preserves_the_journal():

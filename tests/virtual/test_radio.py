@@ -89,6 +89,15 @@ def test_sending_a_burst_never_blocks(boards):
     assert answer(boards, "A", "r.send(f)") == "True"
 
 
+def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
+    """Regression: the wait for the first frame to leave was counted from boot."""
+    start(boards, "A")
+    boards.air.call("jam", WAIT_S)
+    boards.ask("A", "import raftnow.firmware.radio.espnow as m")
+    boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
+    assert answer(boards, "A", "sum([r.send(f) for i in range(30)]), r.resets") == "(24, 0)"
+
+
 def test_stalled_transmitter_is_detected_after_one_frame(boards):
     start(boards, "A", leak_after=30)
     send = "exec('for i in range(%d): r.send(f); time.sleep_ms(3)'); r.counts()[4:], r.is_silent"

@@ -8,7 +8,6 @@ import ast
 import json
 import pathlib
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 from raftnow.host_ui.client import files
 from raftnow.tools.boards import BoardError, provision
@@ -26,17 +25,16 @@ FIGURES = {
     "heap in use, and free, bytes": "gc.mem_alloc(), gc.mem_free()",
     "memory left for Wi-Fi, bytes": "sum([r[1] for r in esp32.idf_heap_info(esp32.HEAP_DATA)])",
 }
-_FRAMES = 200
+_FRAMES = 100
 _FRAME_BYTES = 100
 _RATES = ("1M", "2M", "5M", "11M", "6M", "12M", "24M", "54M")  # MicroPython's names
-_BEFORE_S = 0.3  # time for the receiver to start listening
 
 
 def measure_board(port):
     """Benchmark the board at `port`.
 
     Returns:
-        {label: value}. A value is None if its measurement failed.
+        {label: value}. If a measurement failed, its value is the error message.
 
     Raises:
         BoardError: The board does not respond, or lacks the raftnow firmware.
@@ -50,22 +48,18 @@ def listen(sender, receiver):
     """Send frames between the boards at two ports, at each rate.
 
     Returns:
-        {label: [duration in ms, frames received, frames dropped by a full buffer, RSSI in dBm]}.
+        {label: the figures for one rate}, with error messages as in `measure_board`.
     """
     found = {}
-    with (
-        SerialBoard(sender) as first,
-        SerialBoard(receiver) as second,
-        ThreadPoolExecutor(1) as pool,
-    ):
+    with SerialBoard(sender) as first, SerialBoard(receiver) as second:
         for board in (first, second):
             _prepare(board)
         for rate in _RATES:
-            receiving = pool.submit(_ask, second, "receive()")
-            time.sleep(_BEFORE_S)
-            took_ms = _ask(first, "send('RATE_%s', %d, %d)" % (rate, _FRAMES, _FRAME_BYTES))
-            what = "%d frames at %s: ms, received, lost in a full buffer, dBm" % (_FRAMES, rate)
-            found[what] = [took_ms, *(receiving.result() or ())]
+            _ask(second, "receive()")  # empties the buffer
+            found["%d frames at %s" % (_FRAMES, rate)] = {
+                "ms": _ask(first, "send('RATE_%s', %d, %d)" % (rate, _FRAMES, _FRAME_BYTES)),
+                "received, lost in a full buffer, dBm": _ask(second, "receive()"),
+            }
     return found
 
 
@@ -87,8 +81,8 @@ def _prepare(board):
 
 
 def _ask(board, call):
-    """Evaluate the expression `call` on the board. Return None if that fails."""
+    """Evaluate the expression `call` on the board. If that fails, return the error message."""
     try:
         return ast.literal_eval(board.run("print((%s))" % call))
-    except (BoardError, ValueError, SyntaxError):
-        return None
+    except (BoardError, ValueError, SyntaxError) as error:
+        return "failed: %s" % error

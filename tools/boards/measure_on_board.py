@@ -12,7 +12,7 @@ import esp32
 from raftnow.firmware.clock import MonotonicClock
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
-from raftnow.firmware.radio.espnow import EspNowRadio, random_below
+from raftnow.firmware.radio.espnow import BROADCAST, EspNowRadio, random_below
 from raftnow.firmware.storage import ring_storage
 from raftnow.firmware.storage.base import JournalStorage
 from raftnow.firmware.storage.journal import Journal
@@ -21,9 +21,9 @@ from raftnow.raft.message import APPEND, Message
 _TIMES = 31  # samples per median
 _ERASE = 6  # ioctl
 _MARK = b"raftnow measure"
-_FIRST_MS = 5000  # timeout for the first frame
-_NEXT_MS = 500  # timeout for each further frame
-_SEND_MS = 10_000
+_RXBUF_BYTES = 16_384  # holds all frames of one `send`, so the receiver need not keep pace
+_QUEUE_MAX = 16  # frames in the transmit queue
+_STALLED_MS = 8000  # less than the host waits for an answer
 _OWN = {"id": 1, "cluster": "measure", "secret": "00" * 16, "voters": [1, 2, 3]}
 
 
@@ -65,7 +65,7 @@ class _Identity:
         pass
 
 
-radio = EspNowRadio(1)
+radio = EspNowRadio(1, _RXBUF_BYTES)
 driver = Driver(
     Config(_OWN),
     radio=radio,
@@ -83,6 +83,7 @@ driver.start()
 message = Message()
 message.type = APPEND
 frame = bytearray(250)
+dropped = 0
 
 
 def median_us(run, *arguments):
@@ -125,31 +126,35 @@ def send(name, count, size):
     import espnow
 
     radio.espnow.config(rate=getattr(espnow, name))
-    view = memoryview(_MARK + bytes(size - len(_MARK)))
-    answered = radio.espnow.stats()[1]
+    payload = _MARK + bytes(size - len(_MARK))
     began_ms = time.ticks_ms()
-    while count and time.ticks_diff(time.ticks_ms(), began_ms) < _SEND_MS:
-        if radio.send(view):
-            count -= 1
-            answered += 1
-    while radio.espnow.stats()[1] < answered:
-        if time.ticks_diff(time.ticks_ms(), began_ms) >= _SEND_MS:
-            raise OSError("the radio sends nothing")
+    for _ in range(count):
+        _wait_for_queue(_QUEUE_MAX)
+        radio.espnow.send(BROADCAST, payload, False)
+    _wait_for_queue(0)
     return time.ticks_diff(time.ticks_ms(), began_ms)
 
 
+def _wait_for_queue(most):
+    """Wait until at most `most` frames are in the transmit queue."""
+    began_ms = time.ticks_ms()
+    while radio.espnow.stats()[0] - radio.espnow.stats()[1] > most:
+        if time.ticks_diff(time.ticks_ms(), began_ms) >= _STALLED_MS:
+            raise OSError("the radio sends nothing")
+
+
 def receive():
-    """Receive the frames from another board's `send`.
+    """Read the frames that another board's `send` has left in the receive buffer.
 
     Returns:
-        (frames received, frames dropped because the receive buffer was full, mean RSSI in dBm).
+        (frames received, frames dropped since the last call because the buffer was full, mean RSSI
+        in dBm).
     """
+    global dropped
     count = dbm = 0
-    full = radio.counts()[1]
-    end_ms = time.ticks_add(time.ticks_ms(), _FIRST_MS)
-    while time.ticks_diff(end_ms, time.ticks_ms()) > 0:
+    while radio.espnow.any():
         if radio.receive() and radio.frame[: len(_MARK)] == _MARK:
             count += 1
             dbm += radio.rssi
-            end_ms = time.ticks_add(time.ticks_ms(), _NEXT_MS)
-    return count, radio.counts()[1] - full, dbm // count if count else 0
+    before, dropped = dropped, radio.counts()[1]
+    return count, dropped - before, dbm // count if count else 0
