@@ -1,15 +1,16 @@
 """Frame encryption and authentication (encrypt-then-MAC) with keys from the cluster secret.
 
-    0                16                                     end           end + 8
-    | header, in clear | AES-128-CBC; partial last block: XOR | HMAC-SHA256 |
+    0                  16                          end        end + 8
+    | header, in clear | whole blocks: AES-128-CBC | AES-CMAC |
 
 The first 16 bytes include the sender, its epoch and its sequence number, so they are unique to the
-frame. Their encryption is the CBC initialization vector (NIST SP 800-38A, appendix C). A partial
-last block is XORed with the encryption of the preceding ciphertext block, so frames need no
-padding.
+frame. Their encryption under a key of its own is the CBC initialization vector. The tag is AES-CMAC
+(RFC 4493), truncated to 8 bytes. docs/security.md has the argument.
 
-MicroPython has no `hmac` module, so HMAC (RFC 2104) is implemented here. The two padded key blocks
-are precomputed, and a tag costs two hashes. It is truncated to 8 bytes.
+A CBC object of `cryptolib` continues its chain from call to call and cannot be reset, so each one
+is used for a single call.
+
+Keys are derived with HMAC-SHA256 (RFC 2104), which MicroPython lacks.
 """
 
 from hashlib import sha256
@@ -31,6 +32,7 @@ _ECB = const(1)
 _CBC = const(2)
 _TAG_SIZE = const(8)
 _FRAME_MAX = const(250)
+_ZEROS = bytes(_BLOCK)
 _DISCOVERY = const(16)  # added to a secret number to index its seal for Discover and Announce
 
 
@@ -77,11 +79,36 @@ class Authenticator:
 
     def verify(self, view: memoryview, end: int) -> bool:
         """Return True if `view[:end]` is followed by its tag. The comparison is constant-time."""
-        tag = self.digest(view[:end])
-        wrong = 0
-        for i in range(_TAG_SIZE):
-            wrong |= tag[i] ^ view[end + i]
-        return wrong == 0
+        return _has_tag(view, end, self.digest(view[:end]), 0)
+
+
+def _has_tag(view: memoryview, end: int, tag: "Buffer", at: int) -> bool:
+    """Compare the 8 bytes at `view[end]` with those at `tag[at]`, in constant time."""
+    wrong = 0
+    for i in range(_TAG_SIZE):
+        wrong |= tag[at + i] ^ view[end + i]
+    return wrong == 0
+
+
+class Cmac:
+    """AES-CMAC (RFC 4493) with a fixed 16-byte `mac_key`, for messages of whole blocks."""
+
+    def __init__(self, mac_key: bytes) -> None:
+        self._mac_key = mac_key
+        block = bytearray(_BLOCK)
+        aes(mac_key, _ECB).encrypt(block, block)
+        doubled = int.from_bytes(block, "big") << 1  # RFC 4493, section 2.3
+        if doubled >> 128:
+            doubled ^= 1 << 128 | 0x87
+        self._k1 = doubled.to_bytes(_BLOCK, "big")
+
+    def digest_in_place(self, blocks: memoryview) -> None:
+        """Overwrite `blocks`, one or more of 16 bytes, so that the last is their CMAC."""
+        k1 = self._k1
+        last = len(blocks) - _BLOCK
+        for i in range(_BLOCK):
+            blocks[last + i] ^= k1[i]
+        aes(self._mac_key, _CBC, _ZEROS).encrypt(blocks, blocks)
 
 
 def derive(secret: bytes, use: bytes) -> bytes:
@@ -93,43 +120,13 @@ def derive(secret: bytes, use: bytes) -> bytes:
 
 
 class _Seal:
-    """The encryption and authentication state derived from one secret."""
+    """The three AES keys derived from one secret: for the IV, the encryption and the tag."""
 
     def __init__(self, secret: bytes) -> None:
         aes_keys = derive(secret, b"secrecy")
-        self._first = aes(aes_keys[:_BLOCK], _ECB)
-        self._chain_aes_key = aes_keys[_BLOCK:]
-        self.authenticator = Authenticator(derive(secret, b"tag"))
-        self._mix = bytearray(_BLOCK)
-
-    def encrypt(self, view: memoryview, end: int) -> None:
-        """Encrypt `view[16:end]` in place."""
-        blocks_end = end - end % _BLOCK
-        if blocks_end > _BLOCK:
-            body = view[_BLOCK:blocks_end]
-            self._chain(view).encrypt(body, body)
-        self._mix_rest(view, view, blocks_end, end)
-
-    def decrypt(self, view: memoryview, clear: memoryview, end: int) -> None:
-        """Decrypt `clear`, which must be a copy of `view[:end]`, in place."""
-        blocks_end = end - end % _BLOCK
-        if blocks_end > _BLOCK:
-            body = clear[_BLOCK:blocks_end]
-            self._chain(view).decrypt(body, body)
-        self._mix_rest(view, clear, blocks_end, end)
-
-    def _chain(self, view: memoryview) -> aes:
-        self._first.encrypt(view[:_BLOCK], self._mix)
-        return aes(self._chain_aes_key, _CBC, self._mix)
-
-    def _mix_rest(self, encrypted: memoryview, view: memoryview, blocks_end: int, end: int) -> None:
-        if blocks_end == end:
-            return
-        mix = self._mix
-        self._first.encrypt(encrypted[blocks_end - _BLOCK : blocks_end], mix)
-        size = end - blocks_end
-        rest = int.from_bytes(view[blocks_end:end], "little") ^ int.from_bytes(mix[:size], "little")
-        view[blocks_end:end] = rest.to_bytes(size, "little")
+        self.iv_cipher = aes(aes_keys[:_BLOCK], _ECB)
+        self.aes_key = aes_keys[_BLOCK:]
+        self.cmac = Cmac(derive(secret, b"tag")[:_BLOCK])
 
 
 class SecretRing:
@@ -153,8 +150,8 @@ class SecretRing:
         self._only_discovery = only_discovery
         self._secrets = {}
         self._seals = {}  # secret number (+ _DISCOVERY) -> _Seal, created on first use
-        self._clear = bytearray(_FRAME_MAX)
-        self._clear_view = memoryview(self._clear)
+        self._scratch = memoryview(bytearray(_FRAME_MAX))
+        self._iv = bytearray(_BLOCK)
         self.add(secret_number, secret)
 
     def add(self, secret_number: int, secret: bytes) -> None:
@@ -188,28 +185,37 @@ class SecretRing:
         return self._seals[slot]
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
-        """Encrypt the frame `buf[:end]` in place, and write its tag to `buf[end:end + 8]`."""
+        """Encrypt the whole blocks `buf[:end]` in place, and write their 8-byte tag after them."""
         view = memoryview(buf)
         seal = self._seal_for(buf[1], self.secret_number)
-        seal.encrypt(view, end)
-        seal.authenticator.sign(view, end)
+        body = view[_BLOCK:end]
+        seal.iv_cipher.encrypt(view[:_BLOCK], self._iv)
+        aes(seal.aes_key, _CBC, self._iv).encrypt(body, body)
+        blocks = self._scratch[:end]
+        blocks[:] = view[:end]
+        seal.cmac.digest_in_place(blocks)
+        view[end : end + _TAG_SIZE] = blocks[-_BLOCK:-_TAG_SIZE]
 
-    def open(self, frame: "Buffer", end: int, secret_number: int) -> bytearray | None:
+    def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
         """Authenticate and decrypt a frame.
 
         Args:
             frame: The received frame. It is not modified.
-            end: The offset of the tag.
+            end: The offset of the tag, a multiple of 16.
             secret_number: The number from the frame's header. It must be in the ring.
 
         Returns:
-            A buffer that starts with the plaintext of `frame[:end]` and is valid until the next
-            call, or None if the tag is wrong.
+            The plaintext of `frame[:end]`, which is valid until the next call of `seal` or `open`,
+            or None if the tag is wrong.
         """
         view = memoryview(frame)
         seal = self._seal_for(frame[1], secret_number)
-        if not seal.authenticator.verify(view, end):
+        blocks = self._scratch[:end]
+        blocks[:] = view[:end]
+        seal.cmac.digest_in_place(blocks)
+        if not _has_tag(view, end, blocks, end - _BLOCK):
             return None
-        self._clear_view[:end] = view[:end]
-        seal.decrypt(view, self._clear_view, end)
-        return self._clear
+        blocks[:_BLOCK] = header = view[:_BLOCK]
+        seal.iv_cipher.encrypt(header, self._iv)
+        aes(seal.aes_key, _CBC, self._iv).decrypt(view[_BLOCK:end], blocks[_BLOCK:])
+        return blocks

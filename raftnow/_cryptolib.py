@@ -53,9 +53,10 @@ class aes:  # noqa: N801  its name in MicroPython
         if not self._is_chained:
             out[:size] = self._encrypt(data)
             return
+        data, last, encrypt = bytes(data), self._last, self._encrypt
         for at in range(0, size, _BLOCK):
-            self._last = self._encrypt(_xor(data[at : at + _BLOCK], self._last))
-            out[at : at + _BLOCK] = self._last
+            out[at : at + _BLOCK] = last = encrypt(_xor(data[at : at + _BLOCK], last))
+        self._last = last
 
     def decrypt(self, data, out):
         """Decrypt `data` into `out`, with the same requirements as `encrypt`."""

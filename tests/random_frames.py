@@ -49,8 +49,10 @@ class RandomFrames:
         return self.sealed(body + tail)
 
     def sealed(self, content):
-        """Truncate `content` (header, body, tail) to the frame size, and seal it."""
-        content = content[: wire.FRAME_MAX - wire.TAG_SIZE]
+        """Truncate `content` (header, body, tail) to the frame size, pad it and seal it."""
+        content = content[: wire.HEADER_SIZE + wire.BODY_MAX].ljust(16, b"\0")
+        padding = 16 - len(content) % 16
+        content += bytes([padding]) * padding
         buf = bytearray(content) + bytearray(wire.TAG_SIZE)
         self._secrets.seal(buf, len(content))
         return bytes(buf)
@@ -78,4 +80,5 @@ class RandomFrames:
                 continue
             start = wire.HEADER_SIZE + wire.BODY_SIZES[kind]
             end = length - wire.TAG_SIZE
-            return bytes(self._secrets.open(buf, end, 0)[start:end])
+            clear = self._secrets.open(buf, end, 0)
+            return bytes(clear[start : end - clear[-1]])

@@ -19,9 +19,9 @@ from hashlib import sha256
 
 from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import APP_CHUNK, COUNTER_LIMIT, const
-from raftnow.raft.wire import BODY_SIZES, FRAME_MAX, HEADER_SIZE, TAG_SIZE
+from raftnow.raft.wire import BODY_MAX, BODY_SIZES
 
-APP_CHUNK_MAX = FRAME_MAX - HEADER_SIZE - TAG_SIZE - BODY_SIZES[APP_CHUNK]
+APP_CHUNK_MAX = BODY_MAX - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 _FILES = "program."  # file name prefix, followed by the number

@@ -3,7 +3,7 @@
 The format is JSON Lines. In the header line, `cluster` is the hash of the cluster's name, and
 `wall_ms` is the offset from the recording's times to Unix time:
 
-    {"raftnow": "recording 2", "cluster": 34463, "wall_ms": 1700000000000}
+    {"raftnow": "recording 3", "cluster": 34463, "wall_ms": 1700000000000}
 
 Every other line is a frame, with the fields of a `ReceivedFrame`, or a note from this host:
 
@@ -30,7 +30,7 @@ from raftnow.raft.message import Message
 from raftnow.raft.wire import Codec
 
 SUFFIX = ".raftlog"
-VERSION = "recording 2"
+VERSION = "recording 3"
 HEADER_MAX = 1000  # bytes
 MS_MAX = 1 << 46  # 2,000 years: datetime cannot show much later times
 

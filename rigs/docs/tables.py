@@ -119,9 +119,9 @@ def _tail(kind):
 def _types():
     rows = []
     for kind, name in names.TYPE_NAMES.items():
-        size = wire.HEADER_SIZE + wire.BODY_SIZES[kind] + wire.TAG_SIZE
+        size = wire.frame_size(wire.BODY_SIZES[kind])
         rows.append((kind, name, size, _tail(kind)))
-    return markdown(("type", "name", "bytes with header and tag", ""), rows)
+    return markdown(("type", "name", "bytes with header, padding and tag", ""), rows)
 
 
 def _results():

@@ -285,10 +285,10 @@ def end(node):
     frame = bytearray(_FRAME)
     secrets = node.driver.codec.secrets
     start = gc.mem_alloc()
-    secrets.seal(frame, 60)
+    secrets.seal(frame, 64)
     sealed = gc.mem_alloc() - start
     start = gc.mem_alloc()
-    secrets.open(frame, 60, secrets.secret_number)
+    secrets.open(frame, 64, secrets.secret_number)
     opened = gc.mem_alloc() - start
     tell(
         state=[raft.term, raft.commit_index, raft.applied_index],

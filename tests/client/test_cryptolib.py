@@ -1,11 +1,11 @@
 """The host's `cryptolib` and the frame encryption, checked against reference libraries."""
 
-import hashlib
 import hmac
 import itertools
 
 import pytest
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.cmac import CMAC
 
 from raftnow._cryptolib import aes
 from raftnow.raft.auth import SecretRing
@@ -28,24 +28,23 @@ def test_cbc_matches_the_reference_library(size):
         there.encrypt(bytes(15), bytearray(15))
 
 
-@pytest.mark.parametrize("end", [20, 31, 32, 33, 100, 242])
+@pytest.mark.parametrize("end", range(32, 241, 16))
 def test_sealed_frame_matches_the_protocol_specification(end):
     frame = bytearray(itertools.islice(itertools.cycle(range(7, 250)), end)) + bytes(8)
     frame[1] = FORWARD
     text = bytes(frame)
-    ring = SecretRing(KEY)
+    secret = KEY + bytes([end])  # several, as a carry decides how CMAC derives its subkey
+    ring = SecretRing(secret)
     ring.seal(frame, end)
 
     def derive(use):
-        return hmac.digest(KEY, use, "sha256")
+        return hmac.digest(secret, use, "sha256")
 
     aes_keys = derive(b"secrecy")
     block = Cipher(algorithms.AES(aes_keys[:16]), modes.ECB()).encryptor().update
     chain = Cipher(algorithms.AES(aes_keys[16:]), modes.CBC(block(text[:16]))).encryptor().update
-    whole = end - end % 16
-    expected = text[:16] + chain(text[16:whole])
-    mix = block(expected[-16:])
-    expected += bytes(a ^ b for a, b in zip(text[whole:end], mix, strict=False))
-    tag = hmac.digest(derive(b"tag"), expected, hashlib.sha256)[:8]
-    assert frame == expected + tag
+    expected = text[:16] + chain(text[16:end])
+    cmac = CMAC(algorithms.AES(derive(b"tag")[:16]))
+    cmac.update(expected)
+    assert frame == expected + cmac.finalize()[:8]
     assert ring.open(frame, end, 0)[:end] == text[:end]

@@ -1,4 +1,4 @@
-"""Heap allocation per frame: only encryption and authentication may allocate.
+"""Heap allocation per frame: only the cryptography, and the tuple of an APPEND or ACK received.
 
 CPython does not count allocated bytes, so nothing is measured there.
 """
@@ -6,7 +6,7 @@ CPython does not count allocated bytes, so nothing is measured there.
 import gc
 from struct import unpack_from
 
-from raftnow.raft.message import ACK, APPEND, VOTE, Message
+from raftnow.raft.message import ACK, APPEND, FIELDS, VOTE, Message
 from raftnow.raft.wire import FRAME_MAX, TAG_SIZE
 from tests.portable.test_wire import codec
 
@@ -27,18 +27,16 @@ def allocated(function, *arguments):
     return (after - before) // _TIMES
 
 
-def test_frame_without_entries_allocates_only_for_cryptography():
+def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
     sender, receiver = codec(1), codec(2)
     buf = bytearray(FRAME_MAX)
     message, decoded = Message(), Message()
-    few = allocated(unpack_from, "6B", bytes(6)) if _KINDS else 0  # size of a small tuple
     for kind in _KINDS:
         message.type = kind
         message.term = message.index = (1 << 30) - 1
         length = sender.encode(message, buf)
         end = length - TAG_SIZE
         to_open = allocated(receiver.secrets.open, buf, end, 0)
-        assert allocated(receiver.decode, buf, length, decoded) == to_open, kind
-        to_seal = allocated(sender.secrets.seal, buf, end)
-        # Sealing uses big integers whose size depends on the plaintext.
-        assert abs(allocated(sender.encode, message, buf) - to_seal) <= few, kind
+        fields = 0 if kind == VOTE else allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
+        assert allocated(receiver.decode, buf, length, decoded) == to_open + fields, kind
+        assert allocated(sender.encode, message, buf) == allocated(sender.secrets.seal, buf, end)
