@@ -59,7 +59,7 @@ _TICK_MS = 1000
 _MINUTE_MS = 59_000  # as measured by a clock that drifts
 _PINGREQ, _SUBSCRIBE = 0xC0, 0x82
 
-_APP_KEY, _BROKER_KEY = "app", "broker"
+_BROKER_KEY = "broker"
 _TOPIC = "raftnow/%s/" % CLUSTER
 _APP = """
 import asyncio, machine, time
@@ -137,6 +137,7 @@ class _Node(LiveNode):
         self._has_waited = False  # as leader, for almost a minute after the end of its epoch
         assert self.running.gateway is not None
         self._gateway: gateway.Gateway = self.running.gateway
+        self._gateway._replica = self._gateway._writer._replica = self.world.recorded(self)
         _after(self._gateway, "_is_appointee_healthy", self._on_verdict)
         _after(self._gateway, "_set_report", self._on_report)
         _after(self._gateway, "_run", self._on_attempt)
@@ -265,15 +266,6 @@ class FuzzedWorld(AppWorld):
         self._demand_app("last")
         self._demand_gateway()
         settle(self)
-
-    def _answer(self, reading, code, driver) -> None:
-        """Skip the keys that apps and the gateway write: the linearizability checker does not see
-        those writes.
-        """
-        super()._answer(reading, code, driver)
-        if reading.values is not None:
-            reading.values.pop(_APP_KEY, None)
-            reading.values.pop(_BROKER_KEY, None)
 
     def _on_console(self, node_id: int, text: str) -> None:
         before, self._said[node_id] = self._said.get(node_id, ""), text

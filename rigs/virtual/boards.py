@@ -33,7 +33,7 @@ PROMPT = process.PROMPT.decode()
 _STEP_S = 0.05
 WAIT_S = 120  # for console output; far more than a board needs on a busy host
 OPTIONS = {"program_us", "erase_us", "ticks_offset_ms", "wifi", "espnow_v2"}
-OPTIONS |= {"leak_after", "torn_every", "has_eui64"}
+OPTIONS |= {"leak_after", "torn_every", "has_eui64", "applied_log"}
 
 
 class VirtualBoards:
@@ -117,6 +117,7 @@ class VirtualBoards:
             leak_after: The radio stops sending after this many broadcasts. Default: 0, never.
             torn_every: One frame in this many can be read while incomplete. Default: 700. 0: never.
             has_eui64: Whether the board is an ESP32-C5 or C6.
+            applied_log: A host file to which the board appends each command that it applies.
         """
         if set(options) - OPTIONS:
             raise TypeError("unknown board option: %s" % sorted(set(options) - OPTIONS)[0])

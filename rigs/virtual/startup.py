@@ -121,6 +121,31 @@ def mount(esp32):
     return True
 
 
+def log_commands(log):
+    """Write a line to `log` before each command is applied to the store.
+
+    It has the host's monotonic time in us, the log index, the position in the entry, and the
+    command in hexadecimal.
+    """
+    from raftnow.firmware.store.kvstore import KeyValueStore
+    from raftnow.raft.sessions import Sessions
+
+    apply_entry, apply_command = Sessions.apply, KeyValueStore.apply
+    place = [0, 0]
+
+    def on_entry(self, index, *entry):
+        place[:] = [index, 0]
+        return apply_entry(self, index, *entry)
+
+    def on_command(self, command):
+        place[1] += 1
+        log.write("%d %d %d %s\n" % (utime.ticks_us(), place[0], place[1], bytes(command).hex()))
+        return apply_command(self, command)
+
+    setattr(Sessions, "apply", on_entry)  # noqa: B010
+    setattr(KeyValueStore, "apply", on_command)  # noqa: B010
+
+
 def run(name, namespace):
     """Run a file as a chip does. Return True if it finished without an error, or is missing."""
     try:
@@ -145,12 +170,15 @@ def main(namespace):
     with open(sys.argv[1]) as file:
         settings = json.load(file)
     modules = map(int, sys.argv[2:])
+    applied_log = open(settings["applied_log"], "a") if "applied_log" in settings else None
     esp32 = install(settings)
     if not mount(esp32):
         while True:
             print("The filesystem appears to be corrupted.")
             utime.sleep(3)
     sys.path[:] = freeze(*modules)
+    if applied_log:
+        log_commands(applied_log)
     sys.argv[:] = []
     gc.collect()
     sys.modules["micropython"].kbd_intr(3)

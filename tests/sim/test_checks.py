@@ -227,7 +227,7 @@ def test_caught_by_the_linearizability_check_alone(monkeypatch):
         for seed in range(1, 61):
             check_linearizability(isolated_leader(seed, 600_000))
     assert violation.value.property == LINEARIZABILITY
-    assert "read 0 lease" in violation.value.facts
+    assert "lease read" in violation.value.facts
 
 
 @pytest.mark.slow

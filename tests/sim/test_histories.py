@@ -1,10 +1,33 @@
 """The linearizability check of the simulator's client history."""
 
-from raftnow.firmware.store.kvstore import add_command, cas_command, delete_command, set_command
-from raftnow.raft.message import COMMITTED, LEASE, LINEARIZABLE, STALE
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from raftnow.firmware.store.kvstore import (
+    KeyValueStore,
+    add_command,
+    cas_command,
+    delete_command,
+    set_command,
+)
+from raftnow.host_ui.client.store_text import contents
+from raftnow.raft.message import (
+    BAD_COMMAND,
+    COMMITTED,
+    INDETERMINATE,
+    LEASE,
+    LINEARIZABLE,
+    MISMATCH,
+    NOT_AN_INTEGER,
+    STALE,
+)
 from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability, history_of
+from raftnow.tools.sim.linearizability import NotLinearizable, Read, check, execute
+from raftnow.tools.sim.workload import Workload
 from raftnow.tools.sim.world import World
 
 
@@ -41,21 +64,12 @@ def test_history_records_all_operations_and_results():
     others = [node_id for node_id in world.nodes if node_id != leader]
     world.partition([[node_id] for node_id in world.nodes])
     world.propose(others[0], set_command(0, 7))
-    history = str(history_of(world)).splitlines()
-    assert [" ".join(line.split()[2:]) for line in history] == [
-        "b1 set 1 34 committed",
-        "b2 add 0 -5 committed",
-        "b3 cas 1 35 36 mismatch",
-        'b1 set "größe" "on" committed',
-        'b1 cas "k" nothing 3 committed',
-        'b2 add "größe" 4 not-an-integer',
-        'b2 delete "größe" committed',
-        "b%d set 0 7 indeterminate" % others[0],
-        'b2 read all = 0=-5 1=34 2=0 3=0 4=0 "k"=3',
-        'b%d read all lease = 0=-5 1=34 2=0 3=0 4=0 "k"=3' % leader,
-        'b3 read all stale 3/1 = 0=-5 1=34 2=0 3=0 4=0 "k"=3',
-    ]
-    assert check_linearizability(world) == 0
+    history = history_of(world)
+    codes = [COMMITTED, COMMITTED, MISMATCH, COMMITTED, COMMITTED, NOT_AN_INTEGER, COMMITTED]
+    assert [write.code for write in history.writes] == [*codes, BAD_COMMAND, INDETERMINATE]
+    assert [one.command for one in history.applied] == [one.command for one in history.writes[:-1]]
+    assert [read.level for read in history.reads] == [LINEARIZABLE, LEASE, STALE]
+    check_linearizability(world)
 
 
 def test_runs_with_faults_have_reads_of_every_level():
@@ -65,10 +79,33 @@ def test_runs_with_faults_have_reads_of_every_level():
         world.run_until(8000)
         campaign.settle(world)
         history = history_of(world)
-        count += len(history.operations)
-        levels.update(operation.level for operation in history.operations)
+        count += len(history.writes) + len(history.reads)
+        levels.update(read.level for read in history.reads)
     assert count > 100
     assert levels == {STALE, LINEARIZABLE, LEASE}
+
+
+def test_every_forged_read_that_mixes_two_moments_is_detected():
+    """Each key of a forged read has a value that it had during the call, but not all at once."""
+    world, random = led(), Random(1)
+    workload = Workload(KeyValueStore())
+    for number in range(60):
+        done(world, world.propose(1 + number % 3, workload.command(random, number)))
+    history = history_of(world)
+    check(history)
+    states = [contents(KeyValueStore())]
+    for applied in history.applied:
+        states.append(execute(states[-1], applied.command, history.bytes_max)[0])
+    forged = 0
+    for old, new in zip(states, states[4:], strict=False):
+        changed = [key for key in new if new[key] != old.get(key)]
+        mixed = old | {key: new[key] for key in changed[-1:]}
+        if mixed not in states and forged < 30:
+            forged += 1
+            read = Read(client="forger", called_us=0, returned_us=world.now_us, values=mixed)
+            with pytest.raises(NotLinearizable, match="forger"):
+                check(replace(history, reads=[read]))
+    assert forged > 10
 
 
 def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):

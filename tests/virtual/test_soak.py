@@ -37,29 +37,33 @@ def test_short_soak_passes(monkeypatch):
     assert result["changes_committed"] > 10 and result["leader_changes"] > 0
     assert set(result["faults"]) >= set(FAULTS) - set(ADMIN_OPERATIONS), "which need a leader"
     lines = soak.HISTORY.read_text().splitlines()
-    assert len(lines) == result["operations"]
-    assert all(any(" %s " % level in line for line in lines) for level in ("lease", "stale"))
-    assert sum(" final " in line for line in lines) >= 7
+    assert sum(".." in line.split()[0] for line in lines) == result["operations"]
+    assert all(any(" %s read" % level in line for line in lines) for level in ("lease", "stale"))
+    assert sum(" final: " in line for line in lines) >= 10
 
 
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
 def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     root = without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path)
-    monkeypatch.setattr(soak, "schedule", lambda *_: POWER_CUT)
+    monkeypatch.setattr(soak, "schedule", lambda *_: [(0, "blackout"), (0, "heal")])
+    monkeypatch.setattr(soak, "CLIENTS_A_LINK", 0)  # so that no snapshot saves the only write
     said = []
-    result = soak.run(0.08, 1, said.append, 3, history=tmp_path / "history.txt", root=root)
+    result = soak.run(0, 1, said.append, 3, history=tmp_path / "history.txt", root=root)
     assert not result["ok"] and not result["linearizable"], result
-    assert any("no order explains" in line for line in said)
+    assert any("matches none of the states" in line for line in said)
 
 
 def test_history_records_boots_and_result_codes():
     notes = Notes()
     for node, epoch in ((1, 5), (2, 5), (1, 5), (1, 6)):
         notes.read("a", 10, Reading(1, node, 0, level=STALE, values={0: 7, 1: 8}, boot=(1, epoch)))
-    output = [(o.node, o.boot, o.value) for o in notes.history.operations]
-    assert output == [(b, boot, {0: 7, 1: 8}) for b, boot in ((1, 1), (2, 2), (1, 1), (1, 3))]
-    notes.history.operations.clear()
+    assert [read.boot for read in notes.history.reads] == [
+        (1, 1, 5),
+        (2, 1, 5),
+        (1, 1, 5),
+        (1, 1, 6),
+    ]
     command = Command(1, 2, 0, "")
     for command.state, command.code in (
         (DONE, 0),
@@ -67,8 +71,8 @@ def test_history_records_boots_and_result_codes():
         (STATE_REJECTED, MISMATCH),
         (STATE_REJECTED, 0),
     ):
-        notes.changed("a", 10, ("set", 3, (4,)), command)
-    codes = [operation.code for operation in notes.history.operations]
+        notes.changed("a", 10, command)
+    codes = [write.code for write in notes.history.writes]
     assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one was never sent"
 
 

@@ -123,9 +123,8 @@ class SimulatedPlatform(Platform):
                 return runner
         self._own, self._runner = own, None
         if driver.apps.running_app or own:
-            self._runner = Runner(
-                driver.replica, driver.apps, self, self._node.crashes, self._is_boot
-            )
+            replica = self._node.world.recorded(self._node)
+            self._runner = Runner(replica, driver.apps, self, self._node.crashes, self._is_boot)
         else:
             driver.apps.started("")
         self._is_boot = False

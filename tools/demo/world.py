@@ -225,6 +225,9 @@ class LiveWorld(AppWorld):
     def node_class(self, number):
         return self._special.get(number, (LiveNode, {}))[0]
 
+    def recorded(self, node):
+        return node.running.replica  # a history would grow without bound
+
     def _new_node(self, number, joined=False, **settings):
         own = self._special.get(number, (None, {}))[1]
         return super()._new_node(number, joined, **settings, **own)

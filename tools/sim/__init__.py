@@ -11,7 +11,7 @@ The simulated cluster:
     node, timing                   a simulated node, and the execution times of an ESP32
     client, workload               a simulated client, and the commands that it sends
     safety, checks                 invariants, checked after every event
-    histories                      the linearizability check
+    histories, linearizability     the clients' history, and its check
     actions, world                 the event loop, and the actions that can be applied to it
 
 Its users:

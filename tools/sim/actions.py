@@ -6,14 +6,15 @@ Each method marked with `action` is also a scenario command, and its docstring i
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import wraps
+from functools import partial, wraps
 from hashlib import sha256
 from random import Random
 from struct import pack
-from typing import Any
+from typing import Any, cast
 
 from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, number_of
+from raftnow.firmware.replica import Replica
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
@@ -45,6 +46,20 @@ def action(*forms):
         return form(*forms)(noted)
 
     return mark
+
+
+class _Proxy:
+    """A read-only stand-in for `target`, with some attributes replaced."""
+
+    def __init__(self, target: object, **replaced: object):
+        vars(self).update(replaced, _target=target)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._target, name)
+
+
+def _both(first: Callable, second: Callable) -> Callable:
+    return lambda *arguments: (first(*arguments), second(*arguments))
 
 
 @dataclass(eq=False)
@@ -188,13 +203,9 @@ class Actions:
         """Propose these bytes as a command, from the app on the node."""
         node = self.nodes[node_id]
         proposal = self.begin_proposal(node_id, command)
-        if not node.alive:
-            return proposal
-
-        def answer(code, index, term):
-            self.end_proposal(proposal, code, index, term)
-
-        self._call(node, lambda driver: driver.replica.propose(command, answer))
+        if node.alive:
+            answer = partial(self.end_proposal, proposal)
+            self._call(node, lambda driver: driver.replica.propose(command, answer))
         return proposal
 
     @action("read A", "read A LEVEL")
@@ -203,30 +214,42 @@ class Actions:
         read, which relies on the leader lease. `as it is`: a stale read of the local copy.
         """
         node = self.nodes[node_id]
-        reading = SimulatedRead(node_id, node.boots, level, self.now_us)
+        answer = self._begin_read(node, level)
+        if node.alive and level == STALE:
+            answer(COMMITTED)
+        elif node.alive:
+            self._call(node, lambda driver: driver.replica.read(answer, level))
+        return self.readings[-1]
+
+    def _begin_read(self, node: SimulatedNode, level: int) -> Callable[[int], None]:
+        """Record the call of a read, and return the function that records its result code."""
+        reading = SimulatedRead(node.id, node.boots, level, self.now_us)
         self.readings.append(reading)
         floor = self.checks.known_commit_index
 
-        def begin(driver):
-            def done(code):
-                self._answer(reading, code, driver)
-                if code == COMMITTED:
-                    self.checks.read_ends(node, driver, floor)
+        def answer(code):
+            reading.code = code
+            reading.answered_us = self.now_us
+            if code == COMMITTED:
+                reading.index = node.raft.applied_index
+                reading.values = contents(node.running.state_machine)
+                if level != STALE:
+                    self.checks.read_ends(node, node.driver, floor)
 
-            driver.replica.read(done, level)
+        return answer
 
-        if node.alive and level == STALE:
-            self._answer(reading, COMMITTED, node.driver)
-        elif node.alive:
-            self._call(node, begin)
-        return reading
+    def recorded(self, node: SimulatedNode) -> Replica:
+        """Return the node's replica for its app or gateway, whose requests join the history."""
+        replica = node.running.replica
 
-    def _answer(self, reading, code, driver):
-        reading.code = code
-        reading.answered_us = self.now_us
-        if code == COMMITTED:
-            reading.index = driver.raft.applied_index
-            reading.values = contents(driver.state_machine)
+        def propose(command, answer, *fence):
+            proposal = self.begin_proposal(node.id, command)
+            replica.propose(command, _both(partial(self.end_proposal, proposal), answer), *fence)
+
+        def read(done, level=LINEARIZABLE):
+            replica.read(_both(self._begin_read(node, level), done), level)
+
+        return cast(Replica, _Proxy(replica, propose=propose, read=read))
 
     def begin_proposal(self, who: int, command: bytes) -> Proposal:
         """Record that `who`, the id of a node or client, proposes `command`."""

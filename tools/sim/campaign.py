@@ -40,7 +40,7 @@ _CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a
 _DRIFTS_PPM = (100, 9000)  # two clocks may differ in rate by `drift_percent`, 2 by default
 _PROGRESS_S = 5
 _SHRINK = "make shrink SEED=%d NODES=%d SECONDS=%g > new.txt"
-_SUMS = ("events", "virtual_seconds", "operations", "undecided", *KINDS)
+_SUMS = ("events", "virtual_seconds", "operations", *KINDS)
 
 
 def prepare(
@@ -147,14 +147,12 @@ def play_run(
         recording = recorder.live.record(record)
         recorder.note("faults: " + ", ".join(faults.kinds))
     began_s = time.perf_counter()
-    undecided = 0
 
     def play():
-        nonlocal undecided
         world.run_until(seconds * 1000)
         settle(world)
         last_phase.play()
-        undecided = check_linearizability(world)
+        check_linearizability(world)
 
     broken = catch_violation(world, play)
     if record:
@@ -171,7 +169,6 @@ def play_run(
         "events": world.events,
         **{kind: world.checks.counts[kind] for kind in KINDS},
         "operations": len(world.proposals) + len(world.readings),
-        "undecided": undecided,
         "expired": sorted(last_phase.expired),
         "hash": world.hash(),
     }

@@ -60,6 +60,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.names import TYPE_NAMES
 from raftnow.raft.sessions import Sessions
+from raftnow.tools.sim.linearizability import Applied
 from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the heartbeat rate
@@ -128,6 +129,7 @@ class Checks(SafetyChecks):
         self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
         self._transfer_targets = {}  # term -> the leadership transfer target that campaigned in it
         self.answers = []
+        self.applied: list[Applied] = []  # every command, when it first took effect
         self.known_commit_index = 0  # the newest entry that any client knows to be committed
         self._seen = {node_id: _SeenNode() for node_id in world.nodes}
         self._commands = []  # (index, command) that a state machine has applied in this step
@@ -433,6 +435,7 @@ class Checks(SafetyChecks):
     def _execute(self, command):
         """Apply `command`, from the committed entry at `_index`, to the reference state machine."""
         self._once(self._index, command)
+        self.applied.append(Applied(self.world.now_us, self._index, command))
         code = self._apply(command)
         self._executions.setdefault(self._index, {})[command] = code
         return code

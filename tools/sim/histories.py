@@ -1,67 +1,49 @@
-"""Linearizability check of a World's client history, using host_ui.model.linearizable.
+"""The history of a World's clients, for tools.sim.linearizability."""
 
-Unlike tools.sim.checks, which inspects the nodes, this check sees only what clients see.
-"""
-
-from raftnow.host_ui.client.store_text import parsed_command
-from raftnow.host_ui.model.linearizable import Operation, OperationHistory, check
-from raftnow.raft.message import COMMITTED, INDETERMINATE, REJECTED
+from raftnow.raft.message import COMMITTED, REJECTED
+from raftnow.tools.sim.linearizability import History, NotLinearizable, Read, Write, check
 
 LINEARIZABILITY = "linearizability"  # the name of the property
-_STATES = 5000  # search budget; violations are found long before it is spent
 
 
-def history_of(world):
-    """Return the OperationHistory of all writes and reads in `world` so far."""
-    history = OperationHistory()
-    for proposal in world.proposals:
-        parsed = parsed_command(proposal.command)
-        if parsed is not None:
-            history.operations.append(_change(proposal, *parsed))
-    history.operations += [
-        _read(reading) for reading in world.readings if reading.code == COMMITTED
-    ]
-    return history
-
-
-def check_linearizability(world):
-    """Check that some order of all writes and reads explains every result.
-
-    Returns:
-        The number of keys left undecided because the search budget was spent.
-
-    Raises:
-        Violation: The history is not linearizable.
-    """
-    verdict = check(history_of(world), _STATES)
-    if verdict.violations:
-        raise world.violation(LINEARIZABILITY, "\n".join(verdict.lines()))
-    return len(verdict.undecided)
-
-
-def _change(proposal, kind, key, arguments):
-    code = proposal.code
-    if code is None or code != COMMITTED and code < REJECTED:
-        code = INDETERMINATE
-    return Operation(
-        client="b%d" % proposal.node,
-        kind=kind,
-        key=key,
-        arguments=arguments,
-        called_us=proposal.at_us,
-        returned_us=None if code == INDETERMINATE else proposal.answered_us,
-        code=code,
+def history_of(world) -> History:
+    """Return the History of all writes and reads in `world` so far."""
+    return History(
+        list(world.checks.applied),
+        [_write(proposal) for proposal in world.proposals],
+        [_read(reading) for reading in world.readings if reading.code == COMMITTED],
+        world.nodes[1].config.new_state_machine().bytes_max,
     )
 
 
-def _read(reading):
-    return Operation(
-        client="b%d" % reading.node,
-        kind="read",
+def check_linearizability(world) -> None:
+    """Raise Violation unless the history of `world` is linearizable."""
+    try:
+        check(history_of(world))
+    except NotLinearizable as error:
+        raise world.violation(LINEARIZABILITY, str(error)) from None
+
+
+def _write(proposal) -> Write:
+    client, code = "node %d" % proposal.node, proposal.code
+    if code is None or code != COMMITTED and code < REJECTED:
+        return Write(client=client, command=proposal.command, called_us=proposal.at_us)
+    return Write(
+        client=client,
+        command=proposal.command,
+        called_us=proposal.at_us,
+        returned_us=proposal.answered_us,
+        code=code,
+        index=proposal.index,
+    )
+
+
+def _read(reading) -> Read:
+    return Read(
+        client="node %d" % reading.node,
         called_us=reading.at_us,
         returned_us=reading.answered_us,
-        value=reading.values,
+        values=reading.values,
         level=reading.level,
-        node=reading.node,
-        boot=reading.boot,
+        boot=(reading.node, reading.boot),
     )

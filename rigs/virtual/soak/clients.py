@@ -5,13 +5,13 @@ the main loop polls `step`.
 """
 
 import time
+from pathlib import Path
 
-from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.client.reads import REACHABLE_MS
-from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED
-from raftnow.host_ui.model.linearizable import Operation, OperationHistory
+from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED, Reading
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
+from raftnow.tools.sim.linearizability import Applied, History, Read, Write
 
 KEYS = [*range(6), *"abcdef"]
 THINK_S = 0.15  # mean think time between a response and the next request
@@ -31,44 +31,54 @@ class Notes:
     """The operation history, and the state that all clients share."""
 
     def __init__(self):
-        self.history = OperationHistory()
-        self.seen = KeyValueStore().values  # key -> the last value that any client has seen
+        self.history = History()
+        self.seen = {}  # key -> the last value that any client has read
         self._value = 0
-        self._boots = {}  # (node, incarnation, epoch) -> its number in the history
 
     def new_value(self):
         """Return a value that has never been written."""
         self._value += _APART
         return self._value
 
-    def changed(self, client, called_us, change, command):
-        """Record a write, `change` = (kind, key, arguments), with the result in `command`."""
-        kind, key, arguments = change
+    def changed(self, client, called_us, command):
+        """Record a write, with the result that `command` has now."""
         code = COMMITTED if command.state == DONE else INDETERMINATE
         if command.state == STATE_REJECTED:
             code = max(command.code, REJECTED)
-        if code == COMMITTED and kind != "add":
-            self.seen[key] = arguments[-1]
-        fields = {"key": key, "arguments": arguments, "code": code}
-        self._note(client, kind, called_us, None if code == INDETERMINATE else now_us(), **fields)
+        write = Write(
+            client=client,
+            command=command.data,
+            called_us=called_us,
+            returned_us=None if code == INDETERMINATE else now_us(),
+            code=code,
+            index=command.log_index,
+        )
+        self.history.writes.append(write)
 
     def read(self, client, called_us, reading):
         """Record a read of the store by `client`."""
         if reading.values is None:
             return  # no node answered, so there is nothing to check
-        fields = {}
-        if reading.level == STALE:
-            boot = self._boots.setdefault((reading.node, *reading.boot), len(self._boots) + 1)
-            fields = {"node": reading.node, "boot": boot}
-        else:
+        if reading.level != STALE:
             self.seen.update(reading.values)
-        fields |= {"level": reading.level, "value": reading.values}
-        self._note(client, "read", called_us, now_us(), **fields)
+        read = Read(
+            client=client,
+            called_us=called_us,
+            returned_us=now_us(),
+            values=reading.values,
+            level=reading.level,
+            boot=(reading.node, *reading.boot),
+        )
+        self.history.reads.append(read)
 
-    def _note(self, client, kind, called_us, returned_us, **fields):
-        asked = {"client": client, "kind": kind, "called_us": called_us}
-        operation = Operation(**asked, returned_us=returned_us, **fields)
-        self.history.operations.append(operation)
+    def load_applied(self, log: Path) -> None:
+        """Record when each command in the boards' `applied_log` was first applied."""
+        lines = [line.split(" ") for line in log.read_text().splitlines()]
+        first = {}
+        for at_us, index, position, command in sorted(lines, key=lambda line: int(line[0])):
+            applied = Applied(int(at_us), int(index), bytes.fromhex(command))
+            first.setdefault((index, position, command), applied)
+        self.history.applied = list(first.values())
 
 
 class SoakClient:
@@ -83,7 +93,7 @@ class SoakClient:
         self._notes = notes
         self._asked = None  # the pending Command or Reading
         self._called_us = 0
-        self._change = None  # (kind, key, arguments)
+        self.commits = 0
         self._tries = 0
         self._next_s = time.monotonic() + random.uniform(0, THINK_S)
 
@@ -102,10 +112,11 @@ class SoakClient:
 
     def end(self):
         """Record the pending request with its current result, even if it has not finished."""
-        if self._asked is not None and self._change is None:
+        if isinstance(self._asked, Reading):
             self._notes.read(self.name, self._called_us, self._asked)
         elif self._asked is not None:
-            self._notes.changed(self.name, self._called_us, self._change, self._asked)
+            self._notes.changed(self.name, self._called_us, self._asked)
+            self.commits += self._asked.state == DONE
         self._asked = None
 
     def _node(self):
@@ -127,23 +138,20 @@ class SoakClient:
         self._tries = 1
         if kind == "read":
             level = random.choices((LINEARIZABLE, LEASE, STALE), (40, 30, 30))[0]
-            self._change = None
             self._asked = client.read(self._node(), clock_ms(), level)
             return
-        # Additions make a key's history expensive to check, so half of the keys get none.
-        key = random.choice(KEYS[:6] if kind == "add" else KEYS)
+        key = random.choice(KEYS)
         if kind == "set":
             arguments = (self._notes.new_value(),)
         elif kind == "add":
             arguments = (random.randint(1, _DELTA_MAX),)
         else:
             arguments = (self._notes.seen.get(key), self._notes.new_value())
-        self._change = kind, key, arguments
         self._asked = client.ask(kind, self._node(), key, arguments, clock_ms())
 
     def _retry(self):
         """Maybe retry an indeterminate write with the same sequence number. Return True if so."""
-        if self._change is None or self._asked is None or self._asked.state != STATE_INDETERMINATE:
+        if self._asked is None or self._asked.state != STATE_INDETERMINATE:
             return False
         if self._tries == TRIES or self._random.random() > RETRY_PROBABILITY:
             return False

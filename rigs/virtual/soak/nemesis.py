@@ -43,6 +43,7 @@ class Nemesis:
 
     def __init__(self, demo, link, events, random, on_progress):
         self.done = Counter()  # injected faults, by kind
+        self.is_healed = True
         self._events = list(reversed(events))
         self._nodes = demo.cluster.nodes
         self._demo = demo
@@ -52,20 +53,25 @@ class Nemesis:
         self._on_progress = on_progress
         self._switched_on = self._boots()
 
-    def step(self, now_s):
-        """Inject the faults that are due at `now_s` seconds after the start."""
-        while self._events and self._events[-1][0] <= now_s:
-            _, kind = self._events.pop()
-            if kind == "heal":
-                self.heal()
-                continue
-            fault = self._fault(kind)
-            try:
-                self._injector.do(fault, clock_ms())
-            except FaultError:
-                continue  # this fault needs a leader, and there is none
-            self.done[kind] += 1
-            self._on_progress("%6.1f s  %s" % (now_s, fault))
+    @property
+    def next_s(self) -> float | None:
+        """The time of the next event in the schedule, or None if there is none."""
+        return self._events[-1][0] if self._events else None
+
+    def step(self):
+        """Execute the next event of the schedule."""
+        at_s, kind = self._events.pop()
+        if kind == "heal":
+            self.heal()
+            return
+        self.is_healed = False
+        fault = self._fault(kind)
+        try:
+            self._injector.do(fault, clock_ms())
+        except FaultError:
+            return  # this fault needs a leader, and there is none
+        self.done[kind] += 1
+        self._on_progress("%6.1f s  %s" % (at_s, fault))
 
     def _fault(self, kind):
         """Pick a fault of this kind. Half of them target the leader, which does the most harm."""
@@ -84,6 +90,7 @@ class Nemesis:
 
     def heal(self):
         """Switch all boards on. Removed nodes rejoin by themselves, and other faults expire."""
+        self.is_healed = True
         for node in self._nodes:
             # A board whose process exited by itself counts as a reset.
             self._switched_on += self._demo.boards.state(self._demo.board(node)) == "off"

@@ -7,11 +7,11 @@ from pathlib import Path
 from random import Random, SystemRandom
 
 from raftnow.firmware.admin import MEMBERS
-from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.link import Link, LinkError, clock_ms
 from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.model.linearizable import check
-from raftnow.raft.message import APPEND, COMMITTED, LINEARIZABLE, STALE, VOTER
+from raftnow.raft.message import APPEND, COMMITTED, LEASE, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.build import DATA, ROOT
+from raftnow.tools.sim.linearizability import NotLinearizable, check
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.soak.clients import Notes, SoakClient, now_us
 from rigs.virtual.soak.nemesis import Nemesis, schedule
@@ -63,9 +63,12 @@ def run(
     if seed is None:
         seed = SystemRandom().randrange(1_000_000)
     on_progress("seed %d" % seed)
-    flash = {} if calm else FLASH
+    history.parent.mkdir(parents=True, exist_ok=True)
+    applied_log = history.resolve().with_name("applied.txt")
+    applied_log.write_text("")
+    options: dict = {"applied_log": str(applied_log), **({} if calm else FLASH)}
     with (
-        VirtualCluster("soak", nodes, root=root, seed=seed, settings=SETTINGS, **flash) as demo,
+        VirtualCluster("soak", nodes, root=root, seed=seed, settings=SETTINGS, **options) as demo,
         ExitStack() as links,
     ):
         events = [] if calm else schedule(seed, minutes * 60)
@@ -75,23 +78,28 @@ def run(
             wrong = soak.settle()
         finally:
             # Save the history even if the run was interrupted.
-            history.parent.mkdir(parents=True, exist_ok=True)
+            soak.notes.load_applied(applied_log)
             history.write_text(str(soak.notes.history))
     changes = len(soak.leaders) - 1
     if calm and changes:
         wrong.append("the leader changed %d times, though there were no faults" % changes)
-    operations = soak.notes.history.operations
-    on_progress("checking %d operations" % len(operations))
-    verdict = check(soak.notes.history)
-    for line in [*wrong, *verdict.lines()]:
+    writes = soak.notes.history.writes
+    operations = len(writes) + len(soak.notes.history.reads)
+    for line in [*wrong, "checking %d operations" % operations]:
         on_progress(line)
+    try:
+        check(soak.notes.history)
+        is_linearizable = True
+    except NotLinearizable as error:
+        on_progress("not linearizable: %s" % error)
+        is_linearizable = False
     return {
-        "ok": verdict.ok and not wrong,
-        "linearizable": verdict.ok,
-        "operations": len(operations),
+        "ok": is_linearizable and not wrong,
+        "linearizable": is_linearizable,
+        "operations": operations,
         "minutes": minutes,
         "seed": seed,
-        "changes_committed": sum(o.kind != "read" and o.code == COMMITTED for o in operations),
+        "changes_committed": sum(write.code == COMMITTED for write in writes),
         "wrong": wrong,
         "leader_changes": changes,
         "faults": dict(sorted(soak.nemesis.done.items())),
@@ -121,19 +129,40 @@ class _Soak:
     def run(self, seconds):
         """Inject faults and send requests for `seconds`, then drain the pending requests."""
         begin_s = time.monotonic()
-        while time.monotonic() - begin_s < seconds:
-            self._step()
-            self.nemesis.step(time.monotonic() - begin_s)
+        while (next_s := self.nemesis.next_s) is not None:
+            self._step_until(begin_s + next_s)
+            if self.nemesis.is_healed:
+                self._count_series()
+                begin_s = time.monotonic() - next_s
+            self.nemesis.step()
+        self._step_until(begin_s + seconds)
         self.nemesis.heal()
+        before = [(client, client.commits) for client in self._clients]
+        end_s = time.monotonic() + SETTLE_S
+        self._step_until(end_s, lambda: all(client.commits > count for client, count in before))
         for client in self._clients:
             client.is_active = False
-        end_s = time.monotonic() + DRAIN_S
-        while time.monotonic() < end_s and not all(client.idle for client in self._clients):
-            self._step()
+        self._step_until(time.monotonic() + DRAIN_S, lambda: all(c.idle for c in self._clients))
         for client in self._clients:
             client.end()
         for link in [self._watch, *self._links]:
             link.close()
+
+    def _count_series(self):
+        """Commit a write that nothing overwrites, so that every later read shows if it is lost."""
+        end_s = time.monotonic() + SETTLE_S
+        while time.monotonic() < end_s:
+            called_us = now_us()
+            command = self._watch.client.ask("add", None, "series", (1,), clock_ms())
+            while not command.finished:
+                self._step()
+            self.notes.changed("nemesis", called_us, command)
+            if command.state == DONE:
+                return
+
+    def _step_until(self, end_s, is_over=lambda: False):
+        while time.monotonic() < end_s and not is_over():
+            self._step()
 
     def _step(self):
         links = [self._watch, *self._links]
@@ -188,14 +217,14 @@ class _Soak:
     def _write(self):
         called_us, value = now_us(), self.notes.new_value()
         command = self._watch.set(None, 0, value, 15)
-        self.notes.changed("final", called_us, ("set", 0, (value,)), command)
+        self.notes.changed("final", called_us, command)
         return command.state == DONE
 
     def _equal(self):
-        """Return whether a stale and a linearizable read through every node all agree."""
+        """Return whether the reads of every level through every node all agree."""
         stores = []
         for node in self._nodes:
-            for level in (LINEARIZABLE, STALE):
+            for level in (LINEARIZABLE, LEASE, STALE):
                 called_us = now_us()
                 reading = self._watch.read(node, 5, level)
                 self.notes.read("final", called_us, reading)

@@ -1,0 +1,227 @@
+"""A linearizability checker for histories of client operations on the whole store.
+
+A history is linearizable (Herlihy & Wing, 1990) if some total order of its operations explains
+every response, with each operation taking effect between its call and its return. In general that
+order has to be searched for. Here it is known: a write takes effect when the first node applies it.
+So the checker replays the applied writes on a dict, which shares no logic with the store, and
+requires that
+
+- each applied write was requested, is applied once and during its call, and has the dict's result;
+- each write with a result from the store was applied, and no other rejected write was;
+- each read returns the dict as it was at one moment during the call;
+- a stale read returns the dict as it was at one moment before the return, and not an earlier moment
+  than the previous read from the same node, unless that node has restarted.
+
+The nodes are not trusted: a wrong report of what they applied can only make a check fail. Every
+history is decided, in a time that is about linear in its length.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from dataclasses import dataclass, field
+from math import inf
+from operator import attrgetter
+from typing import Any
+
+from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore, set_command
+from raftnow.host_ui.client.store_text import command_text, contents, parsed_command
+from raftnow.raft.message import (
+    BAD_COMMAND,
+    COMMITTED,
+    FULL,
+    INDETERMINATE,
+    LEASE,
+    LINEARIZABLE,
+    MISMATCH,
+    NOT_AN_INTEGER,
+    OVERFLOW,
+    STALE,
+)
+from raftnow.raft.results import RESULT_TEXTS
+
+Values = dict[Any, Any]  # the contents of a store
+_STORE_CODES = COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL  # only an applied write has one
+_LEVELS = {LINEARIZABLE: "linearizable", LEASE: "lease", STALE: "stale"}
+_STATES_SHOWN = 5
+
+
+class NotLinearizable(Exception):
+    """A history is not linearizable. The message names the first offending operation."""
+
+
+@dataclass(frozen=True, slots=True)
+class Applied:
+    """A command of the log entry at `index`, and the time at which the first node applied it."""
+
+    at_us: int
+    index: int
+    command: bytes
+
+    def __str__(self) -> str:
+        return "%d entry %d: %s" % (self.at_us, self.index, command_text(self.command))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Write:
+    """A client's write and its result.
+
+    Attributes:
+        returned_us: None if `code` is INDETERMINATE: the write may be applied at any later time.
+        code: The result code (raft/message.py).
+        index: The log index that the client was told, or 0.
+        value: The sum that an `add` returned, or None if the client did not get one.
+    """
+
+    client: str
+    command: bytes
+    called_us: int
+    returned_us: int | None = None
+    code: int = INDETERMINATE
+    index: int = 0
+    value: int | None = None
+
+    def __str__(self) -> str:
+        result = RESULT_TEXTS.get(self.code) or "rejected with code %d" % self.code
+        facts = self.called_us, self.returned_us or "", self.client, command_text(self.command)
+        return "%d..%s %s: %s" % facts + " (%s)" % result
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Read:
+    """A client's successful read of one `key`, or else of all keys with a `prefix`.
+
+    Attributes:
+        values: The keys that it found, with their values.
+        level: The consistency level.
+        boot: The node that responded, and which of its boots that was.
+    """
+
+    client: str
+    called_us: int
+    returned_us: int
+    values: Values
+    key: Any = None
+    prefix: str = ""
+    level: int = LINEARIZABLE
+    boot: tuple = ()
+
+    def view(self, store: Values) -> Values:
+        """Return the part of `store` that this read covers."""
+        if self.key is not None:
+            return {self.key: store[self.key]} if self.key in store else {}
+        if not self.prefix:
+            return store
+        return {key: value for key, value in store.items() if str(key).startswith(self.prefix)}
+
+    def __str__(self) -> str:
+        what = self.prefix + "*" if self.key is None else self.key
+        facts = self.called_us, self.returned_us, self.client, _LEVELS[self.level], what
+        return "%d..%d %s: %s read of %s" % facts + " = %r" % self.values
+
+
+@dataclass(slots=True)
+class History:
+    """All operations on a store of `bytes_max` since it was new. `applied` is in order of time."""
+
+    applied: list[Applied] = field(default_factory=list)
+    writes: list[Write] = field(default_factory=list)
+    reads: list[Read] = field(default_factory=list)
+    bytes_max: int = BYTES_MAX
+
+    def __str__(self) -> str:
+        calls = sorted([*self.writes, *self.reads], key=attrgetter("called_us"))
+        return "".join("%s\n" % line for line in [*calls, *self.applied])
+
+
+def check(history: History) -> None:
+    """Raise NotLinearizable unless the applied writes explain all responses in `history`."""
+    states = [contents(KeyValueStore())]  # states[n]: after n applied writes
+    for applied, write in zip(history.applied, _requests(history), strict=True):
+        state, code, total = execute(states[-1], applied.command, history.bytes_max)
+        states.append(state)
+        if write.code not in (code, INDETERMINATE):
+            raise NotLinearizable("%s: the result should be: %s" % (write, RESULT_TEXTS[code]))
+        if write.value not in (total, None):
+            raise NotLinearizable("%s: returned %s instead of %s" % (write, write.value, total))
+    _check_reads(history, states)
+
+
+def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int, int | None]:
+    """The sequential specification of the store. It does not modify `store`.
+
+    Returns:
+        The new contents, the result code, and the sum if `command` is a successful `add`.
+    """
+    parsed = parsed_command(command)
+    if parsed is None:
+        return store, BAD_COMMAND, None
+    kind, key, arguments = parsed
+    value, total = arguments[-1] if arguments else None, None
+    if kind == "cas" and store.get(key) != arguments[0]:
+        return store, MISMATCH, None
+    if kind == "add":
+        if type(store.get(key, 0)) is not int:
+            return store, NOT_AN_INTEGER, None
+        value = total = store.get(key, 0) + arguments[0]
+        if not -(2**31) <= total < 2**31:
+            return store, OVERFLOW, None
+    after = {key: value for key, value in (store | {key: value}).items() if value is not None}
+    if sum(len(set_command(*item)) - 1 for item in after.items()) > bytes_max:
+        return store, FULL, None
+    return after, COMMITTED, total
+
+
+def _requests(history: History) -> list[Write]:
+    """Return the write that caused each of `history.applied`. No write causes two."""
+    waiting = defaultdict(list)  # command -> the writes that have not been applied yet
+    for write in sorted(history.writes, key=attrgetter("called_us")):
+        waiting[write.command].append(write)
+    found = []
+    for applied in history.applied:
+        same = waiting[applied.command]
+        possible = [write for write in same if _may_cause(write, applied)]
+        if not possible:
+            text = "%s is applied, but no such write is pending then" % applied
+            others = [write for write in history.writes if write.command == applied.command]
+            raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
+        # Equal writes are interchangeable, except that one with a result has no other chance.
+        found.append(min(possible, key=lambda write: write.code == INDETERMINATE))
+        same.remove(found[-1])
+    for writes in waiting.values():
+        for write in writes:
+            if write.code in _STORE_CODES:
+                raise NotLinearizable("%s was never applied" % write)
+    return found
+
+
+def _may_cause(write: Write, applied: Applied) -> bool:
+    returned_us = inf if write.returned_us is None else write.returned_us
+    if not write.called_us <= applied.at_us <= returned_us:
+        return False
+    if write.code == INDETERMINATE:
+        return True
+    return write.code in (*_STORE_CODES, BAD_COMMAND) and write.index == applied.index
+
+
+def _check_reads(history: History, states: list[Values]) -> None:
+    moments = [applied.at_us for applied in history.applied]
+    # boot -> (return time, the oldest state that its node can still have) after each read
+    floors = defaultdict(lambda: [(-inf, 0)])
+    for read in sorted(history.reads, key=attrgetter("returned_us")):
+        earlier = floors[read.boot]
+        first = earlier[bisect_right(earlier, (read.called_us, inf)) - 1][1]
+        if read.level != STALE:
+            first = max(first, bisect_left(moments, read.called_us))
+        possible = range(first, bisect_right(moments, read.returned_us) + 1)
+        # The oldest matching state leaves the most choices to later reads.
+        found = next((n for n in possible if _is_same(read.view(states[n]), read.values)), None)
+        if found is None:
+            lines = ["%s matches none of the states that it may see:" % read]
+            lines += [repr(read.view(states[n])) for n in possible[-_STATES_SHOWN:]]
+            raise NotLinearizable("\n  ".join(lines))
+        earlier.append((read.returned_us, max(found, earlier[-1][1])))
+
+
+def _is_same(one: Values, other: Values) -> bool:
+    """Compare types too, because `1 == 1.0 == True`."""
+    return one == other and all(type(value) is type(other[key]) for key, value in one.items())
