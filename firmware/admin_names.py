@@ -44,7 +44,10 @@ PART_TEXTS = {
 
 # Every code that a RESULT frame can carry.
 ALL_RESULT_TEXTS = RESULT_TEXTS | {
-    admin.NOT_A_VOTER: "rejected: that node is not a voter that could become leader",
+    admin.NOT_A_VOTER: (
+        "rejected: that node is not a voter that could become leader: it needs a majority of the"
+        " voters within its radio range"
+    ),
     admin.BAD_ADMIN_REQUEST: "rejected: this firmware does not support the admin request",
     admin.BAD_CHANGE: (
         "rejected: the node is not a member or already has that role, or there would be too many"

@@ -180,7 +180,7 @@ class Radio(Protocol):
         """
         ...
 
-    def send(self, frame: memoryview, /) -> object:
+    def send(self, frame: memoryview | bytearray, /) -> object:
         """Broadcast a frame, or drop it if sending would block. The core retransmits.
 
         Args:
@@ -189,4 +189,8 @@ class Radio(Protocol):
         Returns:
             Anything. The driver does not depend on whether the frame was sent.
         """
+        ...
+
+    def sleep_us(self, us: int, /) -> None:
+        """Wait for `us` microseconds, less than one ack slot. Only a relay node calls this."""
         ...

@@ -5,6 +5,9 @@ but a leader may last only seconds. So while any timer runs, the leader broadcas
 next leader continues from the last report that it received. Time without a leader is not counted.
 Safety does not depend on the timers: they only decide when a change is proposed.
 
+The report also tells a member that the leader does not receive its acks, or only through a relay
+node (firmware.radio.relay).
+
     report   for each running timer: identity u32, kind u8, elapsed ms u32
 """
 
@@ -14,12 +17,17 @@ from raftnow.raft.message import COUNTER_LIMIT, EVERYONE, MEMBER_TIMERS, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
     from raftnow.raft.state import RaftState
 
-_SILENT = const(0)
-_CAUGHT_UP = const(1)
+# The kinds of timers.
+SILENT = const(0)
+CAUGHT_UP = const(1)
+UNHEARD = const(2)  # only other nodes, which overhear its acks, report contact with it
+RELAYED = const(3)  # its acks arrive only through a relay node
 _RECORD_SIZE = const(9)
 _REPORTS_MISSED_MAX = const(8)
 
@@ -62,17 +70,28 @@ def report_if_due(raft: "Raft") -> None:
     report.data = b""
     for peer in raft.followers:
         silent_ms = silence_ms(raft, peer)
-        caught_up_ms = raft.followers[peer].caught_up_ms
+        follower = raft.followers[peer]
+        caught_up_ms = follower.caught_up_ms
         if silent_ms > raft.settings.absent_ms:
-            report.data += _record(peer, _SILENT, silent_ms)
+            report.data += _record(peer, SILENT, silent_ms)
+        elif raft.now_ms - follower.last_ack_ms > raft.settings.quorum_ms:
+            report.data += _record(peer, UNHEARD, raft.now_ms - follower.last_ack_ms)
+        elif raft.now_ms - follower.last_direct_ms > raft.settings.quorum_ms:
+            report.data += _record(peer, RELAYED, raft.now_ms - follower.last_direct_ms)
         elif caught_up_ms is not None and peer in raft.configuration.learners:
-            report.data += _record(peer, _CAUGHT_UP, raft.now_ms - caught_up_ms)
+            report.data += _record(peer, CAUGHT_UP, raft.now_ms - caught_up_ms)
     if report.data:
         raft.outbox.add(MEMBER_TIMERS, EVERYONE, raft.term).data = report.data
 
 
 def _record(peer: int, kind: int, elapsed_ms: int) -> bytes:
     return pack("<IBI", peer, kind, min(elapsed_ms, COUNTER_LIMIT - 1))
+
+
+def records(report: Report) -> "Iterator[tuple[int, ...]]":
+    """Yield (identity, kind, elapsed ms) for each timer in `report`."""
+    for at in range(0, len(report.data) - _RECORD_SIZE + 1, _RECORD_SIZE):
+        yield unpack_from("<IBI", report.data, at)
 
 
 def on_report(raft: "Raft", message: "Message") -> None:
@@ -88,11 +107,10 @@ def inherit(raft: "RaftState") -> None:
     report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has been sent
     if raft.leader_contact_ms - report.at_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms:
         return  # heartbeats continued without reports, so all timers had stopped
-    for at in range(0, len(report.data) - _RECORD_SIZE + 1, _RECORD_SIZE):
-        peer, kind, elapsed_ms = unpack_from("<IBI", report.data, at)
+    for peer, kind, elapsed_ms in records(report):
         if peer not in raft.followers:
             continue
-        if kind == _SILENT:
+        if kind == SILENT:
             raft.followers[peer].inherit_silence(elapsed_ms)
-        else:
+        elif kind == CAUGHT_UP:
             raft.followers[peer].inherit_caught_up(raft.now_ms - elapsed_ms)

@@ -303,6 +303,8 @@ def _is_ready(raft: "Raft", peer: int) -> bool:
     since_ms = raft.followers[peer].caught_up_ms
     if since_ms is None or not _has_acked_recently(raft, peer):
         return False
+    if raft.now_ms - raft.followers[peer].last_direct_ms > raft.settings.quorum_ms:
+        return False  # votes are not relayed, so distant voters might be unable to elect a leader
     return raft.now_ms - since_ms >= raft.settings.promote_ms
 
 

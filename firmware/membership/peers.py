@@ -163,6 +163,15 @@ class Peers:
             self._echo(message, now_ms, True, False)
         return None if is_fresh else "unverified"
 
+    def is_duplicate(self, frame) -> bool:
+        """Return True if the header shows that `frame` would be dropped, as ours or as a replay."""
+        peer = self._verified.get(frame[4] | frame[6] << 8 | frame[7] << 16)
+        epoch = frame[8] | frame[9] << 8 | frame[10] << 16
+        if peer is None or peer[_EPOCH] != epoch:
+            return frame[4] == self._codec.src and epoch == self._codec.epoch
+        seq = frame[12] | frame[13] << 8 | frame[14] << 16 | (frame[15] & 0x3F) << 24
+        return seq <= peer[_NEWEST_SEQ]
+
     def _peer_of(self, message) -> "list | None":
         peer = self._verified.get(message.sender)
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None

@@ -23,6 +23,9 @@ class Airtime:
     Args:
         percent: The cluster's share of the channel, 1 to 100.
         rate: This node's transmit rate, one of RATES. Other nodes are assumed to use the same.
+
+    Attributes:
+        copies: The number of relay nodes, each of which sends every frame once more.
     """
 
     def __init__(self, percent, rate):
@@ -30,10 +33,11 @@ class Airtime:
         self._us_per_ms = 10 * percent
         self._credit_us = self._most_us = self._us_per_ms * _DEPTH_MS
         self._at_ms = 0
+        self.copies = 0
 
     def used(self, length):
-        """Account for a sent or received frame of `length` bytes."""
-        self._credit_us -= airtime_us(length, self._rate)
+        """Account for a sent or received frame of `length` bytes, and for its copies."""
+        self._credit_us -= airtime_us(length, self._rate) * (1 + self.copies)
 
     def has_headroom(self):
         """Return True if the bucket is over half full, so frames need not be counted exactly."""

@@ -232,6 +232,10 @@ class EspNowRadio:
         self.sent += 1
         return True
 
+    def sleep_us(self, us: int) -> None:
+        """Wait for `us` microseconds, before a relayed frame is sent."""
+        time.sleep_us(us)
+
     def _has_space(self):
         self._ahead += 1
         if self._ahead <= _QUEUE_MAX:

@@ -1,7 +1,7 @@
 """Link quality from each neighbour, for `raftnow radio`. Counting starts at the first request.
 
 The encoding for each sender is: id u8, RSSI i8 (dBm, smoothed), frames received u16, frames missed
-u16.
+u16. A frame that arrives only through a relay node counts as missed.
 """
 
 from struct import pack_into, unpack_from
@@ -25,30 +25,32 @@ class Neighbours:
         """Make the driver call `note` for every frame from now on."""
         self.is_listening = True
 
-    def note(self, message, rssi):
-        """Record an authentic frame that was received at `rssi` dBm."""
+    def note(self, message, rssi, is_copy=False):
+        """Record an authentic frame that was received at `rssi` dBm, or as a relay node's copy."""
         if message.type == DISCOVER or message.type == ANNOUNCE:
             return  # these have a separate `count` (raft.wire.Codec)
         stats = self._senders.get(message.src)
         if stats is None:
-            if len(self._senders) < _MAX:
-                self._senders[message.src] = [message.epoch, message.count, rssi * _SMOOTH, 1, 0]
-            return
+            if len(self._senders) == _MAX:
+                return
+            stats = self._senders[message.src] = [-1, 0, 0, 0, 0]
         gap = message.count - stats[1] - 1 & 0xFF
         if message.epoch != stats[0]:
             stats[0] = message.epoch
             gap = 0
         stats[1] = message.count
-        stats[2] += rssi - stats[2] // _SMOOTH
-        stats[3] += 1
-        stats[4] += gap
+        if not is_copy:
+            stats[2] += rssi - stats[2] // _SMOOTH if stats[3] else rssi * _SMOOTH - stats[2]
+            stats[3] += 1
+        stats[4] += gap + is_copy
         if stats[3] + stats[4] > _FULL:
             stats[3] >>= 1
             stats[4] >>= 1
 
     def count(self, src):
         """Return a counter that changes with each frame received from node `src`."""
-        return self._senders[src][3] if src in self._senders else 0
+        stats = self._senders.get(src)
+        return 0 if stats is None else stats[3] + stats[4]
 
     def encode(self):
         data = bytearray(_SIZE * len(self._senders))

@@ -22,6 +22,7 @@ from raftnow.firmware import faults
 from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
+from raftnow.firmware.radio.relay import COPY
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
@@ -67,6 +68,7 @@ class ReceivedFrame:
             (firmware.membership.peers).
         ours: True if this client sent it.
         store: The snapshot data whose last chunk this frame carried, otherwise None.
+        is_copy: True if a relay node sent it. `rssi` and `mac` are then those of that node.
     """
 
     at_ms: int
@@ -78,15 +80,25 @@ class ReceivedFrame:
     mac: bytes | None = None
     ours: bool = False
     store: bytes | None = None
+    is_copy: bool = False
 
     @classmethod
     def by(cls, codec, at_ms, frame, ticks_ms=None, rssi=None, mac=None, ours=False):
         """Decode `frame` (bytes) with `codec`."""
         message = Message()
-        reason = codec.decode(frame, len(frame), message)
-        if reason is None:
-            frame = decrypted_frame(codec.secrets, frame)
-        return cls(at_ms, frame, None if reason else message, reason, ticks_ms, rssi, mac, ours)
+        original = original_of(frame)
+        reason = codec.decode(original, len(original), message)
+        if reason is not None:
+            return cls(at_ms, frame, None, reason, ticks_ms, rssi, mac, ours)
+        clear = decrypted_frame(codec.secrets, original)
+        return cls(at_ms, clear, message, None, ticks_ms, rssi, mac, ours, None, original != frame)
+
+
+def original_of(frame: bytes) -> bytes:
+    """Return `frame` as its author sent it, without the mark that a relay node adds to a copy."""
+    if len(frame) < 2 or frame[1] < COPY:
+        return frame
+    return bytes([frame[0], frame[1] - COPY, *frame[2:]])
 
 
 def decrypted_frame(secrets, frame):

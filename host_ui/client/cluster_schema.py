@@ -37,7 +37,7 @@ _TOP = _Table(
 _SETTINGS = _Table(
     "under [settings]",
     _types(int, "button led watchdog_s txpower bytes_max")
-    | {"led_low": bool}
+    | _types(bool, "led_low relay")
     | {name: type(one.default) for name, one in inspect.signature(Settings).parameters.items()},
 )
 _GATEWAY = _Table(

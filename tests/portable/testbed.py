@@ -5,6 +5,7 @@ from raftnow.firmware.driver import Driver
 from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.membership.peers import echo
 from raftnow.firmware.radio.airtime import FAST
+from raftnow.firmware.radio.relay import COPY
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.auth import SecretRing, cluster_hash
@@ -47,6 +48,9 @@ class FakeRadio:
         frame = self.inbox.pop(0)
         self.frame[:] = frame  # shrinks to the frame's length, as on a board
         return len(frame)
+
+    def sleep_us(self, us):
+        pass
 
     def counts(self):
         return 1, 2, 3, 4, 5, 6, 7
@@ -188,7 +192,8 @@ class Testbed:
     def read(self, frame):
         """Decode `frame` into a Message."""
         message = Message()
-        assert self.client_codec.decode(frame, len(frame), message) is None
+        original = frame[:1] + bytes([frame[1] & ~COPY]) + frame[2:]
+        assert self.client_codec.decode(original, len(frame), message) is None
         return message
 
     def run(self, ms):

@@ -112,7 +112,7 @@ def test_caught_a_candidate_whose_log_changes(monkeypatch):
 
 def test_caught_a_vote_for_a_shorter_log(monkeypatch):
     monkeypatch.setattr(Log, "is_up_to_date", lambda log, index, term: True)
-    caught("leader completeness", swarm, 3)
+    caught_in_a_swarm("leader completeness", swarm, 3)
 
 
 def test_caught_overwriting_without_truncating(monkeypatch):

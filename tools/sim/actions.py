@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial, wraps
 from hashlib import sha256
+from itertools import permutations
 from random import Random
 from struct import pack
 from typing import Any, cast
@@ -354,6 +355,25 @@ class Actions:
         """Partition the network, as in `1 2 | 3 4 5`. A node may be in several groups."""
         self.air.partition([[self.nodes[node_id].mac for node_id in group] for group in groups])
         self.links("the radio is split: " + " | ".join(str(list(g))[1:-1] for g in groups))
+
+    @action("row", "row N")
+    def row(self, reach: int = 1):
+        """Put the nodes in a row, in the order of their ids: each is in range only of the next N on
+        either side (1 by default). This restores all other links between them.
+        """
+        if reach < 1:
+            raise ValueError("a node in a row reaches at least 1 node on either side")
+        macs = [self.nodes[node_id].mac for node_id in sorted(self.nodes)]
+        for (at, src), (to, dst) in permutations(enumerate(macs), 2):
+            (self.air.cut if abs(at - to) > reach else self.air.heal)(src, dst)
+        self.links("the nodes are in a row, and each reaches %d on either side" % reach)
+
+    @action("cut A - B")
+    def cut_link(self, a: int, b: int):
+        """Cut the link in both directions: A and B are out of each other's range."""
+        self.air.cut(self.nodes[a].mac, self.nodes[b].mac)
+        self.air.cut(self.nodes[b].mac, self.nodes[a].mac)
+        self.links("%d and %d are out of each other's range" % (a, b))
 
     @action("lose SHARE")
     def lose(self, share: float):

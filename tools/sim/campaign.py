@@ -28,6 +28,7 @@ KINDS = (
     "changes",
     "crashes",
     "apps",
+    "relayed",
     "committed",
 )
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs

@@ -25,6 +25,8 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
                            frame that contradicts its own state (frame validation rule)
     presence               a node accepts a frame at most once, and only shortly after it was sent
                            (replay protection rule)
+    relaying               a node relays only the frame that it has just accepted, once, and never a
+                           vote or vote request; it relays only for a short time after a request
     airtime                a node repeats a frame at most 40 times per second, and replayed frames
                            trigger few Hellos (tools.sim.endurance)
     liveness               within a time limit after the last fault, there is a leader and all
@@ -52,6 +54,7 @@ from raftnow.raft.message import (
     METADATA,
     PRE_VOTE,
     REJECTED,
+    RELAY_REQUEST,
     SUCCESS,
     TRANSFER,
     VOTE,
@@ -67,6 +70,7 @@ _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the
 _AGE_US = 302_000  # a node must drop older frames: the longest election timeout, plus rounding
 _CLIENT_AGE_US = 2_002_000  # the same limit for client frames
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
+_RELAYS_BEATS = 70  # a request holds for 60 heartbeats, and its expiry is noticed a little later
 _FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
 
 # A frame is a repetition if it equals an earlier one in these fields, so acks of different frames
@@ -123,6 +127,8 @@ class Checks(SafetyChecks):
         self.world = world
         self.votes = {}  # (term, identity) -> identity of the candidate
         self._sent_at = {}  # frame -> (send time, {(node, boot) that accepted it})
+        self._accepted = {}  # node id -> the frame that it accepted last, until it has relayed it
+        self._asked_ms = {}  # (node id, boot) -> its clock at the last request that it should relay
         self._jumped_us = 0  # sum of all clock jumps: a frame may appear newer by this much
         self._reads_before = 0  # number of client reads before the current second
         self._second = 0
@@ -272,6 +278,22 @@ class Checks(SafetyChecks):
             template = "node %d accepts a %s of node %d twice"
             self.broken("presence", template, node.id, TYPE_NAMES[message.type], message.src)
         receivers.add((node.id, node.boots))
+        self._accepted[node.id] = frame
+        if message.type == RELAY_REQUEST and message.via == node.id:
+            self._asked_ms[node.id, node.boots] = node.clock_ms()
+
+    def relays(self, node, frame: bytes) -> None:
+        """Check that `node` may pass a copy of `frame` to its radio."""
+        self.counts["relayed"] += 1
+        if self._accepted.pop(node.id, None) != frame:
+            template = "node %d relays a frame of node %d that it has not just accepted"
+            self.broken("relaying", template, node.id, frame[4])
+        if frame[1] in (VOTE_REQUEST, VOTE):
+            self.broken("relaying", "node %d relays a %s", node.id, TYPE_NAMES[frame[1]])
+        asked_ms = self._asked_ms.get((node.id, node.boots))
+        limit_ms = _RELAYS_BEATS * node.config.settings.heartbeat_ms
+        if asked_ms is None or node.clock_ms() - asked_ms > limit_ms:
+            self.broken("relaying", "node %d relays without a recent request", node.id)
 
     def writing(self, node):
         """Check that the commit index of `node` does not rely on the flash write it begins."""

@@ -6,6 +6,7 @@ leader and converge.
 """
 
 from functools import partial
+from itertools import combinations
 from random import Random
 
 from raftnow.raft.message import (
@@ -216,6 +217,16 @@ class RandomFaults:
                 500 - 400 * strength, partial(self.world.cut, *self.random.sample(self._ids, 2))
             )
 
+    def kind_topologies(self, strength):
+        """Keep the nodes in a row, or keep some links cut, so that frames are relayed."""
+        if self.random.random() < 0.5:
+            reach = self.random.choice((1, 1 + len(self._ids) // 4, max(1, len(self._ids) // 2)))
+            apply = partial(self.world.row, reach)
+        else:
+            pairs = [pair for pair in combinations(self._ids, 2) if self.random.random() < 0.35]
+            apply = partial(self._cut_links, pairs)
+        self._every(300 - 250 * strength, apply)  # other faults occasionally heal all links
+
     def kind_epochs(self, strength):
         """Make nodes boot shortly before their epoch ends."""
         for node_id in self._ids:
@@ -251,6 +262,10 @@ class RandomFaults:
         if a != b:
             self.world.cut(a, b)
             self._later(self.random.randrange(2 * self._heal_us), self.world.mend, a, b)
+
+    def _cut_links(self, pairs):
+        for a, b in pairs:
+            self.world.cut_link(a, b)
 
     def _replace_leader(self):
         """Isolate the leader once its log is fully committed, so that it is replaced unawares."""

@@ -15,6 +15,7 @@ from raftnow.firmware.driver import Driver
 from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.host_ui.client.client import original_of
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, Message, identity
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
@@ -208,7 +209,7 @@ def reader(config):
     @lru_cache(64)  # more frames than are ever in flight at once
     def read(frame):
         message = Message()
-        is_good = codec.decode(bytearray(frame), len(frame), message) is None
+        is_good = codec.decode(bytearray(original_of(frame)), len(frame), message) is None
         return message if is_good else None
 
     return read
@@ -479,7 +480,7 @@ class SimulatedNode:
         if not self._ring:
             return 0
         frame, self.rssi = self._ring.popleft()
-        self._raw = frame
+        self._raw = original_of(frame)
         length = len(frame)
         self._rxbuf_bytes -= length + RXBUF_OVERHEAD
         self.frame[:length] = frame
@@ -517,6 +518,9 @@ class SimulatedNode:
     def send(self, view):
         self.world.transmit(self, bytes(view))
         return True
+
+    def sleep_us(self, us):
+        self.elapsed_us += us
 
     def enqueue_frame(self, frame, rssi):
         """Add a frame to the receive buffer, or drop it if the buffer is full."""

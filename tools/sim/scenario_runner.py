@@ -285,12 +285,6 @@ class ScenarioRunner(ScenarioOutput):
 
     # The radio.
 
-    @form("cut A - B")
-    def cut(self, a, b):
-        """Cut the link between A and B in both directions."""
-        self.world.cut(a, b)
-        self.world.cut(b, a)
-
     @form("mend A - B")
     def mend(self, a, b):
         """Restore the link between A and B in both directions."""

@@ -20,6 +20,7 @@ from struct import pack
 from typing import Any
 
 from raftnow.firmware.storage.base import JournalDamaged
+from raftnow.host_ui.client.client import original_of
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import LEADER
@@ -180,6 +181,10 @@ class World(Actions):
         leading = [b for b in self.alive() if b.raft.role == LEADER]
         return max(leading, key=lambda b: b.raft.term).id if leading else None
 
+    def relays(self) -> dict[int, int]:
+        """Return {far node's id: id of the node that it asks to relay}, for the running nodes."""
+        return {node.id: node.running.relay.via for node in self.alive() if node.running.relay.via}
+
     def stores(self) -> dict[int, Any]:
         """Return {id: store contents} for the running nodes."""
         return {node.id: contents(node.running.state_machine) for node in self.alive()}
@@ -333,7 +338,9 @@ class World(Actions):
     def transmit(self, node, frame):
         """Check and transmit a `frame` from `node`."""
         message = self.message_of(frame)
-        if message is not None:
+        if original_of(frame) != frame:
+            self.checks.relays(node, original_of(frame))
+        elif message is not None:
             self.checks.sent(node, message)
         if node.elapsed_us:
             # The frame is sent once the work so far is done, unless the power is cut first.
@@ -355,7 +362,8 @@ class World(Actions):
     def _sent(self, number, frame, mac):
         self._note(b"sent", number, frame)
         self.sent.append(frame)
-        self.checks.record_sent(frame)
+        if original_of(frame) == frame:  # a copy is as old as its original
+            self.checks.record_sent(frame)
         if self.on_frame is not None:
             self.on_frame(frame)
         self._await_air(self.air.submit(self.now_us, mac, len(frame), frame))

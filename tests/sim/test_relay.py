@@ -1,0 +1,243 @@
+"""Nodes that are out of the leader's range (firmware.radio.relay)."""
+
+import pytest
+
+from raftnow.firmware.radio.relay import COPY
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.client import original_of
+from raftnow.raft.message import COMMITTED, RELAY_REQUEST, VOTE, VOTE_REQUEST
+from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.world import World
+
+
+def led_by(leader, nodes, **options):
+    """Return a fully connected World in which all nodes follow `leader`."""
+    world = World(1, nodes, **options)
+    assert world.run_until_true(lambda: all_follow(world), 5000)
+    world.run(300)
+    if world.leader() != leader:
+        assert world.transfer(leader)
+    world.run(500)
+    assert world.leader() == leader
+    return world
+
+
+def in_a_row(leader, nodes, reach=1):
+    world = led_by(leader, nodes)
+    world.row(reach)
+    world.run(2500)
+    assert world.leader() == leader
+    return world
+
+
+def all_follow(world):
+    return world.leader() and all(node.raft.leader == world.leader() for node in world.alive())
+
+
+def relaying(world):
+    """Return the ids of the nodes that relay now."""
+    return [node.id for node in world.alive() if node.id in node.driver.relay.relays]
+
+
+def writes(world, node_id):
+    proposal = world.propose(node_id, set_command("x", len(world.proposals)))
+    return world.run_until_true(lambda: proposal.code, 1000) == COMMITTED
+
+
+def test_far_node_writes_and_reads():
+    world = in_a_row(1, 3)
+    assert world.relays() == {3: 2} and writes(world, 3)
+    reading = world.read(3)
+    assert world.run_until_true(lambda: reading.code, 500) == COMMITTED
+
+
+def test_frames_pass_through_two_relay_nodes():
+    world = in_a_row(2, 5)
+    assert world.relays() == {4: 3, 5: 4} and writes(world, 5)
+
+
+def test_another_node_takes_over_from_a_dead_relay_node():
+    world = in_a_row(1, 5, reach=3)
+    (first,) = relaying(world)
+    world.crash(first)
+    world.run(1000)
+    assert len(relaying(world)) == 1 and writes(world, 5)
+
+
+def test_far_nodes_share_a_relay_node():
+    world = led_by(1, 7)
+    world.cut_link(1, 6)
+    world.run(1000)
+    world.cut_link(1, 7)
+    world.run(6000)
+    (only,) = relaying(world)
+    assert world.relays() == {6: only, 7: only}
+
+
+def test_relaying_ends_when_the_leader_is_in_range_again_despite_loss():
+    world = in_a_row(1, 3)
+    world.heal()
+    world.lose(0.05)
+    world.run(9000)
+    assert not relaying(world) and not world.relays() and writes(world, 3)
+
+
+def test_relaying_ends_when_the_relay_node_becomes_leader():
+    world = in_a_row(1, 3)
+    assert world.transfer(2)
+    world.run(400)
+    assert world.leader() == 2 and not relaying(world) and not world.relays()
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("link", [(1, 3), (3, 1)])
+def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
+    world = led_by(1, nodes)
+    world.cut(*link)
+    world.run(5000)
+    for _ in range(12):
+        assert list(world.relays()) == [3] and writes(world, 3)
+        world.run(1000)
+    world.heal()
+    world.run(11_000)
+    assert not relaying(world)
+
+
+def test_new_node_that_the_leader_does_not_hear_joins():
+    world = led_by(1, 3)
+    world.join(4)
+    world.cut(4, 1)
+    assert world.run_until_true(lambda: all_follow(world), 15_000)
+    world.run(6000)
+    assert writes(world, 4)
+
+
+def test_node_that_no_relay_can_help_backs_off():
+    world = led_by(1, 7)
+    deaf = world.nodes[7]
+    enqueue = deaf.enqueue_frame
+    deaf.enqueue_frame = lambda frame, *rest: frame[4] == 1 or enqueue(frame, *rest)
+    world.run(20_000)
+    samples = []
+    for _ in range(40):
+        world.run(500)
+        samples.append(len(relaying(world)))
+    assert max(samples) == 1 and sum(samples) < len(samples) / 2
+
+
+def test_copies_count_against_the_airtime_share():
+    world = led_by(1, 3, settings={"airtime_percent": 30, "rate": "far"})
+    world.row()
+    world.run(1500)
+
+    def load(ms):
+        for number in range(ms // 4):
+            world.propose(1, set_command("x", number))
+            world.run(4)
+        return sum(station.airtime_us for station in world.air.stations.values())
+
+    before_us = load(2000)  # use up the burst allowance
+    assert 0.25 < (load(1000) - before_us) / 1_000_000 < 0.33
+
+
+@pytest.mark.parametrize("target", [1, 5])
+def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
+    """Node 1 is in the leader's range, but in nobody else's."""
+    world = in_a_row(2, 5)
+    world.run(4000)
+    assert not world.transfer(target)
+    world.touch(2, lambda _: world.nodes[2].driver.transfer_leadership())
+    world.run(200)
+    assert world.leader() in (3, 4)
+
+
+def test_far_learner_is_not_promoted():
+    world = led_by(1, 4, voters=2, settings={"promote_ms": 4000, "planned_voters": 3})
+    world.cut_link(1, 3)
+    world.run(6000)
+    assert [peer & 0xFF for peer in world.nodes[1].raft.configuration.voters] == [1, 2, 4]
+
+
+def test_votes_are_not_relayed():
+    world = in_a_row(3, 5)
+    world.sent.clear()
+    world.touch(1, lambda raft: raft.set_election_timer(0))
+    world.run(100)
+    assert 2 in relaying(world) and any(frame[1] == VOTE_REQUEST for frame in world.sent)
+    assert not any(frame[1] - COPY in (VOTE_REQUEST, VOTE) for frame in world.sent)
+
+
+def test_recording_is_not_amplified_and_starts_no_relay():
+    world = in_a_row(1, 3)
+    recorded = [original_of(frame) for frame in world.sent]
+    assert any(frame[1] == RELAY_REQUEST for frame in recorded)
+    world.crash(3)
+    for is_relaying in (True, False):
+        before = world.checks.counts["relayed"]
+        for frame in recorded:
+            world.deliver(2, frame)
+            world.deliver(2, bytes([frame[0], frame[1] + COPY]) + frame[2:])
+            world.deliver(2, frame[:-1] + bytes([frame[-1] ^ 1]))
+        assert world.checks.counts["relayed"] == before
+        assert bool(relaying(world)) == is_relaying
+        world.run(3200)
+
+
+def test_far_node_joins_and_receives_a_snapshot():
+    world = led_by(1, 3, settings={"snapshot_entries": 4, "keep_entries": 0})
+    for _ in range(10):
+        assert writes(world, 1)
+    world.join(4)
+    world.partition([[1, 2, 3], [3, 4]])
+    assert world.run_until_true(world.checks.all_equal, 8000)
+    assert world.checks.counts["installed"] == 1 and writes(world, 4)
+    world.reset(4)  # a learner requests no votes, but it does request a relay
+    world.run(5000)
+    assert world.relays() == {4: 3} and writes(world, 4)
+
+
+def test_far_node_follows_a_channel_change():
+    world = in_a_row(1, 3)
+    world.touch(1, lambda _: world.nodes[1].driver.channels.propose_move(6))
+    world.run(1500)
+    assert {node.channel for node in world.alive()} == {6} and writes(world, 3)
+
+
+def test_two_relay_nodes_that_cannot_sense_each_other():
+    world = led_by(1, 7, timing=Timing())
+    world.radio()
+    positions = (0, 0), (-20, 0), (-20, 10), (200, -120), (200, 120), (300, -330), (300, 330)
+    for node_id, position in enumerate(positions, 1):
+        world.place(node_id, *position)
+    world.run(3000)
+    assert relaying(world) == [4, 5] and all(writes(world, node_id) for node_id in (6, 7, 6, 7))
+
+
+@pytest.mark.parametrize("loss", [0, 0.05])
+def test_fully_connected_cluster_sends_not_one_frame_more(loss):
+    """This covers the first start, writes, a failover, a dead node and a node that joins."""
+    sent = []
+    for relay in (False, True):
+        world = World(1, settings={"relay": relay}, joined=False)
+        world.lose(loss)
+        world.run(3000)
+        assert all(writes(world, node_id) for node_id in world.nodes)
+        leader = world.leader()
+        world.crash(leader)
+        world.run(3500)
+        world.restart(leader)
+        world.join(6)
+        world.run(4000)
+        assert all_follow(world)
+        sent.append(list(world.sent))
+    assert sent[0] == sent[1]
+
+
+def test_disabled_node_neither_asks_nor_relays():
+    world = led_by(1, 3)
+    for disabled in (3, 2):
+        for node in world.nodes.values():
+            node.driver.relay._is_enabled = node.id != disabled
+        world.row()
+        world.run(1500)
+        assert not world.checks.counts["relayed"] and bool(world.relays()) == (disabled == 2)
