@@ -91,6 +91,8 @@ class PersistentState(Protocol):
     snapshot: Snapshot | None
     entries: list[Entry]
     """The entries after `snapshot`, or from index 1 if there is none."""
+    applied_index: int
+    """An index that was applied. `Raft.commit` restores the state up to there without a quorum."""
 
 
 class Storage(Protocol):
@@ -121,13 +123,18 @@ class Storage(Protocol):
         """
         ...
 
-    def entry(self, index: int, entry: Entry, /) -> None:
+    def entry(self, index: int, entry: Entry, applied_index: int, /) -> None:
         """Write one entry, and delete all that were stored at `index` and after it (§5.3).
 
         Args:
             index: After the snapshot's index, and at most one more than the last stored index.
             entry: The entry.
+            applied_index: As for `applied`, and below `index`.
         """
+        ...
+
+    def applied(self, index: int, /) -> None:
+        """Write that the stored entries up to `index` are applied. Safety does not need this."""
         ...
 
     def snapshot(self, snapshot: Snapshot, /) -> None:
@@ -149,7 +156,9 @@ class Storage(Protocol):
         """Return True if space must be reclaimed, so the next save must be a `rewrite`."""
         ...
 
-    def rewrite(self, term: int, vote: int, snapshot: Snapshot, log: Log, /) -> None:
+    def rewrite(
+        self, term: int, vote: int, snapshot: Snapshot, log: Log, applied_index: int, /
+    ) -> None:
         """Replace everything, atomically, and return only when that is durable.
 
         Args:
@@ -157,6 +166,7 @@ class Storage(Protocol):
             vote: As for `hard_state`.
             snapshot: The newest snapshot; index 0 means that there is none.
             log: Its entries after the snapshot are stored.
+            applied_index: As for `applied`.
         """
         ...
 

@@ -35,15 +35,18 @@ SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk; valid 
 _IDENTITY = const(5)  # id u8, incarnation u16, chip u32 of the journal's owner
 # The cluster's generation u16 (firmware.membership.recovery). It is 1 if there is no such record.
 _GENERATION = const(6)
-# Index u32, term u32, kind u8, then length u8 and data for each entry. They replace all entries
-# from that index on.
+# Index u32, term u32, kind u8, applied index u32, then length u8 and data for each entry. They
+# replace all entries from that index on.
 _ENTRIES = const(7)
+_APPLIED = const(8)  # applied index u32, if no record of entries has carried it
+_ENTRIES_HEAD = const(13)
 _CHUNK = const(160)
 
 # The minimum and maximum payload size of each record type, in bytes.
 SIZES = {
     _HARD_STATE: (8, 8),
-    _ENTRIES: (10, _PAYLOAD_MAX),
+    _ENTRIES: (_ENTRIES_HEAD + 1, _PAYLOAD_MAX),
+    _APPLIED: (4, 4),
     _EPOCH: (4, 4),
     SNAPSHOT: (12, 12 + _CHUNK),
     _IDENTITY: (7, 7),
@@ -115,10 +118,17 @@ class Journal:
         pack_into("<I", self._buf, _HEAD, _counter(epoch))
         self._append(_EPOCH, 4)
 
-    def entry(self, index, entry):
+    def applied(self, index: int) -> None:
+        """Write that the entries up to `index`, which are already in the journal, are applied."""
+        self._close()
+        pack_into("<I", self._buf, _HEAD, index)
+        self._append(_APPLIED, 4)
+
+    def entry(self, index, entry, applied_index=0):
         """Write `entry`, a (term, kind, data), at `index`, replacing all entries from there on.
 
-        Consecutive entries share a record if they fit.
+        Consecutive entries share a record if they fit. The record also carries `applied_index`,
+        which must be below `index`, and so saves a call of `applied`.
         """
         term, kind, data = entry
         size = 1 + len(data)
@@ -126,8 +136,10 @@ class Journal:
         if not follows or self._end + size > _HEAD + _PAYLOAD_MAX:
             self._close()
         if not self._end:
-            pack_into("<IIB", self._buf, _HEAD, _counter(index), _counter(term), kind)
-            self._end = _HEAD + 9
+            pack_into(
+                "<IIBI", self._buf, _HEAD, _counter(index), _counter(term), kind, applied_index
+            )
+            self._end = _HEAD + _ENTRIES_HEAD
             self._term, self._kind = term, kind
         end = self._end
         self._buf[end] = len(data)
@@ -162,7 +174,7 @@ class Journal:
         """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""
         return self._identity is not None and self.storage.needs_compaction()
 
-    def rewrite(self, term, vote, snapshot, log):
+    def rewrite(self, term, vote, snapshot, log, applied_index=0):
         """Compact the journal atomically and durably. A power cut leaves the old or the new one.
 
         Args:
@@ -170,6 +182,7 @@ class Journal:
             vote: The vote in that term.
             snapshot: The latest snapshot, which is omitted if its index is 0.
             log: The log, whose entries after the snapshot are written.
+            applied_index: The last applied index.
         """
         self._begin()
         self.identity(*self._identity)
@@ -179,6 +192,8 @@ class Journal:
             self.snapshot(snapshot)
         for index in range(snapshot.index + 1, log.last_index + 1):
             self.entry(index, log.entry(index))
+        if applied_index > snapshot.index:
+            self.applied(applied_index)
         self._close()
         self.storage.finish()
 
@@ -233,6 +248,7 @@ class Recovered:
         term, vote, epoch: The last values written.
         snapshot: The latest complete snapshot, or None.
         entries: The log entries after the snapshot, each (term, kind, data).
+        applied_index: The entries up to this index were applied, so they are committed.
     """
 
     def __init__(self):
@@ -242,6 +258,7 @@ class Recovered:
         self.epoch = 0
         self.snapshot: Snapshot | None = None
         self.entries = []
+        self.applied_index = 0
 
     def holds_a_log(self):
         return self.snapshot is not None or len(self.entries) > 0
@@ -330,8 +347,10 @@ class Recovery:
             recovered.identity = self._numbers("<BHI", payload, at)
         elif kind == _GENERATION:
             self.generation = self._numbers("<H", payload, at)[0]
+        elif kind == _APPLIED:
+            self._note_applied(self._numbers("<I", payload, at)[0], recovered, at)
         elif kind == _ENTRIES:
-            index, term, entry_kind = self._numbers("<IIB", payload, at)
+            index, term, entry_kind, applied_index = self._numbers("<IIBI", payload, at)
             position = index - (0 if recovered.snapshot is None else recovered.snapshot.index)
             if not 1 <= position <= len(recovered.entries) + 1:
                 raise JournalDamaged(
@@ -344,13 +363,14 @@ class Recovery:
                 )
             while len(recovered.entries) >= position:
                 recovered.entries.pop()
-            start = 9
+            start = _ENTRIES_HEAD
             while start < len(payload):
                 end = start + 1 + payload[start]
                 if end > len(payload):
                     raise JournalDamaged("an entry at %s is too long" % self.storage.location(at))
                 recovered.entries.append((term, entry_kind, payload[start + 1 : end]))
                 start = end
+            self._note_applied(applied_index, recovered, at)
         elif kind == SNAPSHOT:
             index, term, total, offset = self._numbers("<IIHH", payload, at)
             if index < (1 if recovered.snapshot is None else recovered.snapshot.index):
@@ -367,6 +387,12 @@ class Recovery:
             if len(partial) >= total:
                 self._partial_snapshot = None
                 _install_snapshot(recovered, Snapshot(index, term, bytes(partial)))
+
+    def _note_applied(self, index: int, recovered: Recovered, at: int) -> None:
+        recovered.applied_index = max(recovered.applied_index, index)
+        base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
+        if recovered.applied_index > base_index + len(recovered.entries):
+            raise JournalDamaged("an applied entry is missing at %s" % self.storage.location(at))
 
     def _numbers(self, layout, payload, at):
         """Unpack and range-check the leading integers of the record at offset `at`."""

@@ -17,6 +17,7 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     durable before sent    a node sends no term, vote or entry that is not yet on its flash
     durable majority       a committed entry is on the flash of a majority of the voters
     store                  a node's store is the result of the committed entries that it applied
+    fresh after restart    a node restarts with all that it had applied 5 s before its last step
     apps                   a node runs only apps that the cluster has committed
     durability             an entry reported to a client as COMMITTED stays committed
     exactly once           a command is applied at most once, and never after it was rejected
@@ -37,7 +38,7 @@ The checker sees all nodes at once and trusts none of them: it inspects the fram
 """
 
 from binascii import crc32
-from collections import Counter
+from collections import Counter, deque
 
 from raftnow.firmware import metadata
 from raftnow.host_ui.client.store_text import contents
@@ -71,6 +72,7 @@ _AGE_US = 302_000  # a node must drop older frames: the longest election timeout
 _CLIENT_AGE_US = 2_002_000  # the same limit for client frames
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
 _RELAYS_BEATS = 70  # a request holds for 60 heartbeats, and its expiry is noticed a little later
+_FORGETS_MS = 5000  # a restart may undo what a node applied within this time
 _FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
 
 # A frame is a repetition if it equals an earlier one in these fields, so acks of different frames
@@ -114,6 +116,8 @@ class _SeenNode(Seen):
         self.applied_index = 0
         self.snapshot_index = 0
         self.base_index = 0
+        self.recent = deque()  # (node's time in ms, applied index) within the last _FORGETS_MS
+        self.restart_index = 0  # the applied index before those
 
 
 class Checks(SafetyChecks):
@@ -168,6 +172,7 @@ class Checks(SafetyChecks):
         a log that lacks those entries.
         """
         self._erased.append(node.durable)
+        self._seen[node.id].restart_index = 0
 
     def proposed(self, proposal):
         self._proposal_counts[proposal.command] = self._proposal_counts.get(proposal.command, 0) + 1
@@ -249,7 +254,12 @@ class Checks(SafetyChecks):
         if node.raft.term < min_term:
             template = "node %d voted or wrote in term %d, but restarts in term %d"
             self.broken("monotonicity", template, node.id, min_term, node.raft.term)
+        floor = self._seen[node.id].restart_index if node.driver.lost is None else 0
+        if node.raft.applied_index < floor:
+            template = "node %d restarts at applied index %d, but had applied %d long before"
+            self.broken("fresh after restart", template, node.id, node.raft.applied_index, floor)
         self._seen[node.id] = seen = _SeenNode(node.raft.term)
+        seen.restart_index = floor
         seen.snapshot_index = node.raft.snapshot.index
         self.after(node)
 
@@ -294,6 +304,13 @@ class Checks(SafetyChecks):
         limit_ms = _RELAYS_BEATS * node.config.settings.heartbeat_ms
         if asked_ms is None or node.clock_ms() - asked_ms > limit_ms:
             self.broken("relaying", "node %d relays without a recent request", node.id)
+
+    def stepped(self, node):
+        """Record that `node` has completed a step, in which it could write to its flash."""
+        seen = self._seen[node.id]
+        before_ms = node.local_ms(node.now_us) - _FORGETS_MS
+        while seen.recent and seen.recent[0][0] <= before_ms:
+            _, seen.restart_index = seen.recent.popleft()
 
     def writing(self, node):
         """Check that the commit index of `node` does not rely on the flash write it begins."""
@@ -366,6 +383,8 @@ class Checks(SafetyChecks):
         self._applied(node, raft, seen)
         while self.answers:
             self._answered(self.answers.pop(0))
+        if raft.applied_index != seen.applied_index:
+            seen.recent.append((node.clock_ms(), raft.applied_index))
         seen.applied_index = raft.applied_index
 
     def _compacted(self, node, log, seen):

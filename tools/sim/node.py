@@ -148,8 +148,8 @@ class WatchedJournal(Journal):
         super().identity(member, incarnation, chip)
         self._noted.append((self._durable.belongs_to, member, incarnation))
 
-    def entry(self, index, entry):
-        super().entry(index, entry)
+    def entry(self, index, entry, applied_index=0):
+        super().entry(index, entry, applied_index)
         self._durable.fresh.append((index, entry))
         self._noted.append((self._durable.append, index, entry[0]))
 
@@ -167,9 +167,9 @@ class WatchedJournal(Journal):
         self._durable.clear()
         self._now_durable()
 
-    def rewrite(self, term, vote, snapshot, log):
+    def rewrite(self, term, vote, snapshot, log, applied_index=0):
         self._node.writes()
-        super().rewrite(term, vote, snapshot, log)
+        super().rewrite(term, vote, snapshot, log, applied_index)
         self._durable.clear()
         self._now_durable()
 
@@ -381,8 +381,8 @@ class SimulatedNode:
         driver._dispatch = partial(self._take, driver._dispatch)
         if self.world.timing is not None:
             self.world.timing.slow_down(self, driver)
-        driver.start()
         self.driver = driver
+        driver.start()
 
     def new_router(self):
         """Return the router for the MQTT gateway, or None. Only the demo simulates one."""

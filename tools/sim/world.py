@@ -291,6 +291,7 @@ class World(Actions):
             self._fails(node, error)
             return
         self.checks.after(node)
+        self.checks.stepped(node)
         if self.watcher:
             self.watcher.changed(node)
         self._finish_step(node, deadline_ms)
