@@ -266,7 +266,7 @@ def replay_step(node):
 
 def _rest(storage):
     """Erase flash sectors in advance. The simulator did that in idle steps, which are not in the
-    trace; without erased sectors, a leader would transfer leadership.
+    trace.
     """
     while storage.dirty and storage.ready < _READY:
         storage.background_erase()
