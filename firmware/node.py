@@ -1,21 +1,16 @@
 """A node's main loop, which steps the driver and does the housekeeping."""
 
-import gc
 import select
-import time
+from time import sleep_ms, ticks_add, ticks_diff, ticks_ms
 
-import esp32
-
+from raftnow.firmware.driver import TICK_MS
 from raftnow.firmware.health import supervisor
-from raftnow.firmware.health.housekeeping import IdleGc, RadioCheck
+from raftnow.firmware.health.housekeeping import RadioCheck
 from raftnow.firmware.membership.recovery import MustRejoin
 from raftnow.raft.message import NOBODY, const
 
-_WAIT_MAX_MS = const(10)  # longest wait before other tasks, such as the app's, get to run
-_AWAKE_MS = const(3)  # a deadline this close would be missed by a blocking wait
-# GC threshold in bytes on nodes that can be the MQTT gateway. More garbage fragments the heap,
-# which then grows into memory that Wi-Fi needs when a large object is allocated.
-_GARBAGE_MAX = const(16_000)
+WAIT_MAX_MS = const(50)  # then the LED and the app get a turn, even if nothing has happened
+_CHECK_MS = const(100)  # between two checks of the watchdog and the radio
 
 
 class Node:
@@ -25,10 +20,11 @@ class Node:
         driver: The node's firmware.driver.Driver, which must be started before the first step.
         radio: Its firmware.radio.espnow.EspNowRadio.
         watchdog: A firmware.health.housekeeping.Watchdog.
+        garbage: A firmware.health.housekeeping.IdleGc.
         led: A firmware.led.Led, or None.
     """
 
-    def __init__(self, driver, radio, watchdog, led):
+    def __init__(self, driver, radio, watchdog, garbage, led):
         self.driver = driver
         self.has_run_app = False  # since boot
         self._radio = radio
@@ -36,9 +32,8 @@ class Node:
         self._led = led
         self._poller = select.poll()
         self._poller.register(radio.espnow, select.POLLIN)
-        if driver.gateway is not None:
-            gc.threshold(_GARBAGE_MAX)
-        self._garbage = IdleGc(gc.collect, _free)
+        self._garbage = garbage
+        self._check_ms = 0
         self._is_quiet = driver.is_quiet
         self._radio_check = RadioCheck(radio)
 
@@ -53,9 +48,14 @@ class Node:
             self._led.off()
         self._radio.off()
 
-    def step(self):
-        """Step the driver, then wait up to _WAIT_MAX_MS for a frame or the next deadline."""
+    def step(self, wait_ms: int = WAIT_MAX_MS) -> None:
+        """Wait up to `wait_ms` for a frame or the next deadline, then step the driver.
+
+        Working last lets the caller see the step's results at once.
+        """
         driver = self.driver
+        if wait_ms > 0:
+            self._wait(wait_ms if driver.gateway is None else min(wait_ms, TICK_MS))
         try:
             due_ms = driver.step()
         except MustRejoin:
@@ -63,26 +63,30 @@ class Node:
         now_ms = supervisor.clock.now_ms()
         if driver.gateway is not None:
             driver.gateway.poll(now_ms)
-        self._watchdog.check(due_ms, now_ms)
         if self._led is not None:
             self._led.show(driver.raft, driver.joining, now_ms)
-        self._garbage.collect_if_quiet(self._radio.received, self._is_quiet)
+        if now_ms >= self._check_ms:
+            self._check(due_ms, now_ms)
+
+    def _wait(self, wait_ms: int) -> None:
+        radio = self._radio
+        timeout_ms = self.driver.sleep_ms()
+        if timeout_ms:
+            if not self._garbage.collect_if_quiet(radio.received + radio.sent, self._is_quiet):
+                self._poller.ipoll(min(wait_ms, timeout_ms))  # unlike poll(), it allocates no list
+            return
+        end = ticks_add(ticks_ms(), min(wait_ms, self.driver.idle_ms()))
+        while not radio.espnow.any() and ticks_diff(end, ticks_ms()) > 0:
+            sleep_ms(1)  # a busy wait on a chip, as it is shorter than a tick
+
+    def _check(self, due_ms: int, now_ms: int) -> None:
+        self._check_ms = now_ms + _CHECK_MS
+        self._watchdog.check(due_ms, now_ms)
         # Silence is normal for a single voter, and while a router holds the radio on another
         # channel.
-        may_be_alone = driver.raft.leader != NOBODY or driver.channels.is_held
+        may_be_alone = self.driver.raft.leader != NOBODY or self.driver.channels.is_held
         failure = self._radio_check.failure(now_ms, may_be_alone)
         if failure is not None:
             # The app may have switched off the radio. If this repeats, the node starts without the
             # app.
             supervisor.restart(failure, is_crash=self.has_run_app)
-        wait_ms = due_ms - supervisor.clock.now_ms()
-        if wait_ms > _AWAKE_MS and not driver.expects_frames():
-            # Unlike poll(), ipoll() allocates no list. On a real chip, it checks only every 10 ms.
-            self._poller.ipoll(min(wait_ms, _WAIT_MAX_MS))
-        elif wait_ms > 0:
-            time.sleep_ms(1)
-
-
-def _free():
-    """Return the free heap in bytes, excluding what MicroPython could take from Wi-Fi."""
-    return gc.mem_free() - max([region[2] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])

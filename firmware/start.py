@@ -5,11 +5,12 @@ import os
 import time
 
 import esp32
-from machine import Pin
+from machine import Pin, freq
 
 from raftnow.firmware.config import ConfigError, load
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.health import supervisor
+from raftnow.firmware.health.housekeeping import GARBAGE_MAX, IdleGc
 from raftnow.firmware.led import Led
 from raftnow.firmware.membership.identity import ChipIdentity
 from raftnow.firmware.node import Node
@@ -36,6 +37,7 @@ def start(collect):
     try:
         config = load()
         print("raftnow: role %s, channel %d" % (config.role, config.channel))
+        _set_cpu_mhz(config.cpu_mhz)
         if config.role == "collector":
             return lambda: collect(config), None
         node = start_node(config)
@@ -95,6 +97,8 @@ def start_node(config):
 
         router = Router(radio, config.gateway.wifi, config.gateway.wifi_password)
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
+    gc.threshold(GARBAGE_MAX)  # before the journal is read, which leaves much garbage
+    garbage = IdleGc(gc.collect, gc.mem_free)
     watchdog.feed()
     driver = Driver(
         config,
@@ -106,19 +110,27 @@ def start_node(config):
         clock_ms=supervisor.clock.now_ms,
         random_bytes=os.urandom,
         random_below=random_below,
-        free_heap=gc.mem_free,
+        free_heap=garbage.free,
         restart=supervisor.restart,
         tuner=radio,
         router=router,
         faults=faults,
     )
     watchdog.feed()
-    node = Node(driver, radio, watchdog, led)
+    node = Node(driver, radio, watchdog, garbage, led)
     driver.start()
     print("raftnow: node %d, up" % config.id)
     if driver.lost:
         print("raftnow: this node does not vote until the leader admits it:", driver.lost)
     return node
+
+
+def _set_cpu_mhz(mhz: int) -> None:
+    """Run the CPU at `mhz`. A slower chip keeps its default, which is its maximum."""
+    try:
+        freq(mhz * 1_000_000)
+    except ValueError:
+        pass
 
 
 def _light(pin, is_low):

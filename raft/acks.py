@@ -6,7 +6,7 @@ that selects the nodes that must reply, and they reply in consecutive time slots
     idle voter                  acks every fourth heartbeat
     learner                     acks every eighth heartbeat, because there may be many learners
     new entries, pending read   just enough voters ack to form a majority with the leader
-    fallback                    all nodes ack if that failed, or if too few have acked recently
+    fallback                    all voters ack if that failed, or if too few have acked recently
 
 Acks are broadcast, so followers overhear them. A follower that holds the leader's entries of the
 current term, and overhears that they are durable on a majority, commits them without waiting for
@@ -14,7 +14,7 @@ another AppendEntries.
 """
 
 from raftnow.raft.membership import MEMBERS_MAX
-from raftnow.raft.message import ACK, FOLLOWER, LEASE_GRANTED, NOBODY, SUCCESS, VOTE, VOTER, const
+from raftnow.raft.message import ACK, FOLLOWER, LEASE_GRANTED, NOBODY, SUCCESS, VOTE, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 _BEATS = const(4)  # heartbeats between two acks of an idle voter
 _FRESH_BEATS = const(3)  # heartbeats within which a majority should ack: one lease period
 _GUARD_SLOTS = const(6)  # slots allowed for receiving and handling the last requested ack
-_NOT_REQUESTED = const(2)  # reply rank: voters are 0, learners 1, nodes outside the ack mask 2
 
 
 # Leader side.
@@ -43,7 +42,7 @@ class AckSchedule:
         self.beat_at_ms = 0  # when the next period starts
         self.next_slot = 0  # where the round-robin choice of voters continues
         self.members: list[tuple[int, Progress]] = []  # (configuration slot, progress)
-        self.all_mask = 0  # the ack mask that selects all of `members`
+        self.voter_mask = 0  # the ack mask that selects the voters among `members`
         self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
 
     def begin(self, raft: "RaftState") -> None:
@@ -52,11 +51,11 @@ class AckSchedule:
 
     def update_members(self, raft: "RaftState") -> None:
         """Rebuild `members` after the followers or the configuration have changed."""
-        self.all_mask = 0
+        self.voter_mask = 0
         self.members = []
         for slot, peer in enumerate(raft.configuration.identities):
             if peer in raft.followers:
-                self.all_mask |= 1 << slot
+                self.voter_mask |= 1 << slot & raft.configuration.voter_mask
                 self.members.append((slot, raft.followers[peer]))
 
 
@@ -111,64 +110,57 @@ def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
     Returns:
         A bit mask, indexed by configuration slot.
     """
-    schedule = raft.ack_schedule
-    mask = 0
-    if raft.now_ms >= schedule.beat_at_ms:
-        schedule.beat_at_ms = raft.now_ms + raft.settings.heartbeat_ms
-        schedule.beat += 1
-        for slot, follower in schedule.members:
-            votes = raft.configuration.identities[slot] in raft.configuration.voters
-            beats = _BEATS if votes else 2 * _BEATS
-            if (slot - schedule.beat) % beats == 0 or _is_ack_overdue(raft, follower):
-                mask |= 1 << slot
-        since_ms = raft.now_ms - _FRESH_BEATS * raft.settings.heartbeat_ms - raft.settings.slot_ms
-        if not majority_has(raft, "last_contact_ms", since_ms):
-            mask = schedule.all_mask
-    if is_new or not is_confirmed(raft, schedule.confirm_seq):
-        mask = _add_voters_for_quorum(raft, mask)
+    schedule, now_ms, heartbeat_ms = raft.ack_schedule, raft.now_ms, raft.settings.heartbeat_ms
+    voters = schedule.voter_mask
+    mask = overdue = 0
+    is_beat = now_ms >= schedule.beat_at_ms
+    is_late = not is_new and raft.commit_index < last_index  # sent before, and still uncommitted
+    schedule.beat += is_beat
     for slot, follower in schedule.members:
-        # These entries were sent before, and too few acks have arrived to commit them.
-        is_missed = not is_new and raft.commit_index < last_index > follower.match_index
-        if is_missed or raft.configuration.identities[slot] == raft.transfer_to:
+        bit = 1 << slot
+        if follower.is_ack_pending and now_ms - follower.ack_requested_ms >= heartbeat_ms // 2:
+            overdue |= bit  # the request or the ack appears to be lost
+        if is_late and follower.match_index < last_index:
+            mask |= bit & voters
+        if is_beat and (slot - schedule.beat) % (_BEATS if bit & voters else 2 * _BEATS) == 0:
+            mask |= bit
+    if is_beat:
+        schedule.beat_at_ms = now_ms + heartbeat_ms
+        mask |= overdue
+        since_ms = now_ms - _FRESH_BEATS * heartbeat_ms - raft.settings.slot_ms
+        if not majority_has(raft, "last_contact_ms", since_ms):
+            mask |= voters
+    if is_new or not is_confirmed(raft, schedule.confirm_seq):
+        mask = _add_voters_for_quorum(raft, mask, voters & ~overdue)
+    for slot, follower in schedule.members:
+        if mask >> slot & 1 or raft.configuration.identities[slot] == raft.transfer_to:
             mask |= 1 << slot
-        if mask >> slot & 1:
-            follower.request_ack(raft.now_ms)
+            follower.request_ack(now_ms)
     return mask
 
 
-def _is_ack_overdue(raft: "Raft", follower: "Progress") -> bool:
-    """Return True if the request for this follower's ack, or the ack itself, appears to be lost."""
-    waited_ms = raft.now_ms - follower.ack_requested_ms
-    return follower.is_ack_pending and waited_ms >= raft.settings.heartbeat_ms // 2
+def _add_voters_for_quorum(raft: "Raft", mask: int, available: int) -> int:
+    """Add `available` voters to `mask`, round-robin, until they form a majority with the leader.
 
-
-def _add_voters_for_quorum(raft: "Raft", mask: int) -> int:
-    """Add voters to `mask`, round-robin, until they form a majority with the leader.
-
-    Voters with an overdue ack are skipped. If too few others remain, all voters are added.
+    If too few are available, all voters are added.
     """
-    schedule = raft.ack_schedule
-    voters = raft.configuration.voters
-    missing = raft.configuration.majority - (raft.identity in voters)
-    available = []
-    all_voters = mask
-    for slot, follower in schedule.members:
-        if raft.configuration.identities[slot] not in voters:
-            continue
-        all_voters |= 1 << slot
-        if _is_ack_overdue(raft, follower):
-            continue
-        if mask >> slot & 1:
-            missing -= 1
-        else:
-            available.append(slot)
-    if missing > len(available):
-        return all_voters
-    available.sort(key=lambda slot: (slot - schedule.next_slot) % len(raft.configuration.members))
-    for slot in available[: max(missing, 0)]:
-        mask |= 1 << slot
+    schedule, configuration = raft.ack_schedule, raft.configuration
+    needed = configuration.majority - (raft.identity in configuration.voters)
+    if _bit_count(available) < needed:
+        return mask | schedule.voter_mask
+    while _bit_count(mask & available) < needed:
+        slot = schedule.next_slot % len(configuration.members)
+        mask |= 1 << slot & available
         schedule.next_slot = slot + 1
     return mask
+
+
+def _bit_count(mask: int) -> int:
+    count = 0
+    while mask:
+        mask &= mask - 1
+        count += 1
+    return count
 
 
 # Follower side.
@@ -296,31 +288,35 @@ def _is_requested(raft: "Raft", message: "Message") -> bool:
 
 
 def _schedule_ack(raft: "Raft", message: "Message", is_requested: bool) -> None:
-    """Schedule our ack in its time slot.
-
-    Voters reply before learners, and the order rotates with each frame. A node outside the ack mask
-    waits until all selected nodes have replied.
-    """
+    """Schedule our ack in its time slot."""
     ack_state = raft.ack_state
-    members = raft.configuration.members
-    count = len(members)
-    positions = []
-    for at in range(count):
-        _, _, role, _ = members[at]
-        rank = role != VOTER if message.ack_mask >> at & 1 else _NOT_REQUESTED
-        positions.append(rank * count + (at - message.count) % count)
-    slot = raft.configuration.slot(raft.identity)
-    mine = _NOT_REQUESTED * count if slot is None else positions[slot]
-    slot_ms = raft.settings.slot_ms
-    wait_ms = slot_ms * sum([other < mine for other in positions])
-    if mine >= _NOT_REQUESTED * count:
-        wait_ms += _GUARD_SLOTS * slot_ms
+    wait_ms = raft.settings.slot_ms * _slots_before(raft, message)
     if is_requested and not ack_state.is_requested:
         ack_state.due_ms = None  # discard the time of the unsolicited ack
     ack_state.wait_ms = wait_ms if ack_state.wait_ms is None else min(wait_ms, ack_state.wait_ms)
     ack_state.is_requested = ack_state.is_requested or is_requested
     if not ack_state.wait_ms:
         reply_if_due(raft)
+
+
+def _slots_before(raft: "Raft", message: "Message") -> int:
+    """Return the number of time slots before our ack of `message`.
+
+    Voters reply before learners, and the order rotates with each frame. A node outside the ack mask
+    waits until all selected nodes have replied.
+    """
+    configuration = raft.configuration
+    everyone = (1 << len(configuration.members)) - 1
+    selected = message.ack_mask & everyone
+    slot = configuration.slot(raft.identity)
+    if slot is None:
+        return _bit_count(selected) + _GUARD_SLOTS
+    # The bits from the node that begins up to ours, in a ring.
+    earlier = ((1 << slot) - (1 << message.count % len(configuration.members))) % everyone
+    if not selected >> slot & 1:
+        return _bit_count(selected | earlier) + _GUARD_SLOTS
+    voters = configuration.voter_mask
+    return _bit_count(selected & (voters & earlier if voters >> slot & 1 else voters | earlier))
 
 
 def reply_if_due(raft: "Raft") -> None:

@@ -65,6 +65,7 @@ class Configuration:
         identities: The identity of each of `members`, in the same order.
         voters: The identities of the voters.
         learners: The identities of the learners.
+        voter_mask: The bit mask of the voters, by slot.
         majority: The number of voters that form a quorum.
     """
 
@@ -73,6 +74,7 @@ class Configuration:
         self.identities = tuple([identity(m[_ID], m[_INCARNATION]) for m in self.members])
         self.voters = self._with_role(VOTER)
         self.learners = self._with_role(LEARNER)
+        self.voter_mask = sum([1 << self.identities.index(peer) for peer in self.voters])
         self.majority = len(self.voters) // 2 + 1
 
     def _with_role(self, role: int) -> tuple[int, ...]:
@@ -245,7 +247,12 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
 
 def _has_acked_recently(raft: "Raft", peer: int) -> bool:
     """Return True if identity `peer` has recently acked this leader in its current term."""
-    return raft.is_recently_active(peer) and raft.followers[peer].acked_seq > 0
+    follower = raft.followers.get(peer)
+    if follower is None or not follower.acked_seq:
+        return False
+    if peer in raft.configuration.learners:  # it is asked for an ack half as often as a voter
+        return raft.now_ms - follower.last_contact_ms < raft.settings.absent_ms
+    return raft.is_recently_active(peer)
 
 
 def change_role(raft: "Raft", member: int, role: int) -> int:

@@ -14,7 +14,9 @@ import machine
 
 from raftnow.firmware.apps import stopper
 from raftnow.firmware.apps.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Platform, Run, Runner
+from raftnow.firmware.driver import TICK_MS
 from raftnow.firmware.health import supervisor
+from raftnow.firmware.node import WAIT_MAX_MS
 from raftnow.raft.message import const
 
 _SLOW_MS = const(100)  # two heartbeats: warn if the app runs longer than this without `await`
@@ -39,6 +41,7 @@ class BoardPlatform(Platform):
 
     def __init__(self, node, replica, apps, is_boot: bool):
         self._node = node
+        self._raft = replica.raft
         self._files = apps.files
         self._modules = _app_modules()
         self._is_mounted = False
@@ -86,10 +89,8 @@ class BoardPlatform(Platform):
         warning = SlowWarning(self._runner.file)
         while True:
             _chdir_root()
-            if (
-                run.violation != MEMORY_EXCEEDED
-            ):  # sending needs the memory that the app still holds
-                self._node.step()
+            if run.violation != MEMORY_EXCEEDED:  # sending needs the memory that the app holds
+                self._run_node()
             if not self._runner.supervise():
                 return
             began_ms = time.ticks_ms()
@@ -102,10 +103,23 @@ class BoardPlatform(Platform):
             else:
                 run.fail(KeyboardInterrupt(), violation)
 
+    def _run_node(self) -> None:
+        """Step the node until the app may have work: a turn of asyncio costs as much as a frame."""
+        raft = self._raft
+        applied_index, leader = raft.applied_index, raft.leader
+        is_polling = asyncio.core._io_queue.map  # type: ignore[not in the stubs]
+        end = time.ticks_add(time.ticks_ms(), TICK_MS if is_polling else WAIT_MAX_MS)
+        wait_ms = _until_next_task_ms(end)
+        while True:
+            self._node.step(wait_ms)
+            wait_ms = _until_next_task_ms(end)
+            if wait_ms <= 0 or raft.applied_index != applied_index or raft.leader != leader:
+                return
+
     def _keep_reserve(self) -> None:
         """Reserve flash for the next app, as this one may fill the rest."""
         for _ in self._files.keep_reserve():
-            self._node.step()
+            self._node.step(0)
 
     # The Platform interface.
 
@@ -177,6 +191,14 @@ class BoardPlatform(Platform):
 
     def on_stable(self) -> None:
         self._keep_reserve()  # the app may have deleted files meanwhile
+
+
+def _until_next_task_ms(end: int) -> int:
+    """Return the time until a task is due, but at most until `end` (ticks)."""
+    task = asyncio.core._task_queue.peek()  # type: ignore[not in the stubs]
+    if task is not None and time.ticks_diff(task.ph_key, end) < 0:
+        end = task.ph_key
+    return time.ticks_diff(end, time.ticks_ms())
 
 
 def _reject_nested_loop(*arguments) -> None:

@@ -6,7 +6,11 @@ This module imports nothing from raftnow, because it is loaded before patches ar
 HEALTHY_MS = 60_000  # uptime after which the crash count is reset
 _DEAF_MS = 60_000
 _CLUSTER_FRAMES = 1000  # a cluster sends this many in minutes, an unrelated sensor in days
-_GARBAGE_BYTES = 1200  # approximate garbage from one frame and its response
+# The threshold for automatic collection, in bytes. More garbage fragments the heap, which then
+# grows into memory that Wi-Fi needs when a large object is allocated.
+GARBAGE_MAX = 24_000
+_GARBAGE_FRAMES = 6  # their garbage and that of one write stay below GARBAGE_MAX
+_COLLECTIONS_PER_MEASUREMENT = 32
 
 
 class Watchdog:
@@ -75,24 +79,33 @@ class RadioCheck:
 class IdleGc:
     """Garbage collection in idle periods, so that it rarely delays a response.
 
-    If the heap fills up earlier, MicroPython still collects automatically.
+    If GARBAGE_MAX is reached earlier, MicroPython still collects automatically.
 
     Args:
         collect: Runs a garbage collection.
-        free: Returns the free heap in bytes.
+        measure: Returns the free heap in bytes. This scans the heap, and takes milliseconds.
     """
 
-    def __init__(self, collect, free):
+    def __init__(self, collect, measure):
         self._collect = collect
-        self._free = free
+        self._measure = measure
+        self._collections = 0
         self._collect_now(0)
 
-    def collect_if_quiet(self, received, is_quiet):
-        """Collect if that is due after `received` frames since boot, and `is_quiet()` is true."""
-        if received >= self._due and is_quiet():
-            self._collect_now(received)
+    def free(self) -> int:
+        """Return the free heap in bytes after a recent collection."""
+        return self._free
 
-    def _collect_now(self, received):
+    def collect_if_quiet(self, frames: int, is_quiet) -> bool:
+        """Collect if that is due after `frames` since boot and `is_quiet()`; return True if so."""
+        if frames < self._due or not is_quiet():
+            return False
+        self._collect_now(frames)
+        return True
+
+    def _collect_now(self, frames):
         self._collect()
-        # Collect again when half of the free heap is used. The other half is for busy periods.
-        self._due = received + self._free() // 2 // _GARBAGE_BYTES + 1
+        self._due = frames + _GARBAGE_FRAMES
+        if self._collections % _COLLECTIONS_PER_MEASUREMENT == 0:
+            self._free = self._measure()
+        self._collections += 1

@@ -249,7 +249,7 @@ class ClusterConfig:
             # Virtual boards must be reachable from this host only.
             "udp_host": self.host if self.host.startswith("127.") else "0.0.0.0",
             "udp_port": self.port,
-        } | {name: self.settings[name] for name in ("txpower",) if name in self.settings}
+        } | {name: self.settings[name] for name in ("txpower", "cpu_mhz") if name in self.settings}
 
 
 def _password(secret):

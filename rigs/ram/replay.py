@@ -169,6 +169,7 @@ def put_fakes():
             RTC=_Fake(memory=lambda *data: b""),
             Timer=_Fake(PERIODIC=1, init=_nothing, deinit=_nothing),
             Pin=None,
+            freq=_nothing,
         ),
         "esp32": _Fake(
             Partition=_Fake(TYPE_DATA=1, find=lambda kind, label: found),
@@ -237,7 +238,7 @@ def take(line):
         chip.count += 1
 
 
-def replay_step(node):
+def replay_step(node, wait_ms=0):
     """Replace Node.step: replay the trace's next iteration and the commands before it, and print
     the heap usage and the garbage.
     """
@@ -252,7 +253,7 @@ def replay_step(node):
         command = unhexlify(line["command"]) if "command" in line else None
         start = gc.mem_alloc()
         if command is None:
-            step(node)
+            step(node, 0)
         else:
             node.driver.replica.propose(command, _nothing)
         left = gc.mem_alloc() - start - chip.spent
@@ -280,7 +281,7 @@ def end(node):
     for _ in range(_SPINS):  # the first iterations still do deferred background work
         chip.spent = 0
         start = gc.mem_alloc()
-        step(node)
+        step(node, 0)
         spin = gc.mem_alloc() - start - chip.spent
     frame = bytearray(_FRAME)
     secrets = node.driver.codec.secrets

@@ -65,6 +65,7 @@ def test_an_error_names_the_wrong_setting():
         ("led", -2),
         ("led_low", 2),
         ("watchdog_s", 1),
+        ("cpu_mhz", 200),
         ("txpower", 21),
         ("txpower", 1),
         ("size", 0),

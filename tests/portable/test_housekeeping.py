@@ -1,6 +1,12 @@
 """The watchdog, the radio health check, and garbage collection in idle time."""
 
-from raftnow.firmware.health.housekeeping import HEALTHY_MS, IdleGc, RadioCheck, Watchdog
+from raftnow.firmware.health.housekeeping import (
+    GARBAGE_MAX,
+    HEALTHY_MS,
+    IdleGc,
+    RadioCheck,
+    Watchdog,
+)
 
 
 class Hardware:
@@ -79,17 +85,18 @@ class Heap:
     def __init__(self, free):
         self.size = free
         self.left = free
-        self.collections = 0
+        self.collections = self.measurements = 0
 
     def collect(self):
         self.left = self.size
         self.collections += 1
 
     def free(self):
+        self.measurements += 1
         return self.left
 
 
-def test_garbage_is_collected_in_quiet_moments_before_the_heap_is_full():
+def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached():
     heap = Heap(120_000)
     garbage = IdleGc(heap.collect, heap.free)
     least = heap.left
@@ -97,8 +104,19 @@ def test_garbage_is_collected_in_quiet_moments_before_the_heap_is_full():
         heap.left -= 1200
         least = min(least, heap.left)
         garbage.collect_if_quiet(received, lambda received=received: received % 10 == 0)
-    assert 40_000 < least < 70_000
-    assert 120 < heap.collections < 250
+    assert heap.size - least < GARBAGE_MAX
+    assert heap.collections == 1000
+
+
+def test_free_heap_is_measured_rarely_and_only_after_a_collection():
+    heap = Heap(120_000)
+    garbage = IdleGc(heap.collect, heap.free)
+    heap.size = 90_000
+    for frames in range(1000):
+        heap.left -= 1200
+        garbage.collect_if_quiet(frames, lambda: True)
+        assert garbage.free() in (120_000, 90_000)
+    assert garbage.free() == 90_000 and heap.measurements < 10
 
 
 def test_no_garbage_is_collected_while_busy_or_if_there_is_little():

@@ -39,7 +39,6 @@ COLLECT_AFTER = 60_000  # bytes of garbage that trigger a collection: a node's f
 GARBAGE = 600  # approximate bytes of garbage per frame
 TICK_US = 10_000  # wake-up granularity of a sleeping loop: one FreeRTOS tick
 STEP_MS = 10  # firmware.node runs at least this often
-AWAKE_MS = 3  # firmware.node does not sleep if there is work to do within this time
 
 SPINS = "spins"
 SLEEPS = "sleeps"

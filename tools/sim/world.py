@@ -29,7 +29,7 @@ from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.checks import Checks, Violation
 from raftnow.tools.sim.node import PowerCut, SimulatedNode, chip_of, reader
 from raftnow.tools.sim.rates import MBITS
-from raftnow.tools.sim.timing import AWAKE_MS, SLEEPS, Timing
+from raftnow.tools.sim.timing import SLEEPS, Timing
 
 CLUSTER = "simulated"
 OUTSIDER = b"\x02client"[:6]
@@ -309,8 +309,7 @@ class World(Actions):
         now_us = self.now_us
         node.busy_until_us = now_us + node.elapsed_us
         due_us = node.world_us(deadline_ms)
-        is_soon = due_us - node.busy_until_us <= 1000 * AWAKE_MS
-        if is_soon or node.driver.expects_frames():
+        if not node.driver.sleep_ms():
             node.awake_us = due_us
         elif self.timing is not None and self.timing.loop == SLEEPS:
             due_us = min(due_us, now_us + _AGAIN_US)  # a sleeping loop runs at every tick

@@ -14,6 +14,8 @@ WDT_RESET = 3
 DEEPSLEEP_RESET = 4
 SOFT_RESET = 5
 
+_CPU_MHZ = (20, 40, 80, 160, 240)
+_cpu_hz = 160_000_000
 _PINS = 40
 _INPUT_ONLY = 34
 # Pins with an ADC that works while Wi-Fi is on, on at least one chip: the low pins of newer chips,
@@ -31,6 +33,16 @@ def __getattr__(name):
     if name in _MISSING:
         raise ImportError("simulated nodes do not have %s; real boards do" % name)
     raise AttributeError(name)
+
+
+def freq(hz=None):
+    """Return or set the CPU frequency. It has no effect on the speed of a fake chip."""
+    global _cpu_hz
+    if hz is None:
+        return _cpu_hz
+    if hz // 1_000_000 not in _CPU_MHZ:
+        raise ValueError("frequency must be 20MHz, 40MHz, 80Mhz, 160MHz or 240MHz")
+    _cpu_hz = hz
 
 
 def reset():
