@@ -30,6 +30,7 @@ an entry echoes no frame and is only a challenge; epoch 0 then matches any epoch
 from struct import pack, unpack_from
 
 from raftnow.raft import message as codes
+from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import const
 
 _ECHO = "<BHBBI"
@@ -40,6 +41,9 @@ _CLIENT_LATE_MS = const(2000)  # the network between a client and a node may be 
 _VERIFIED_MS = const(600_000)  # in this time, clocks that differ by 100 ppm drift 60 ms apart
 _JITTER_MS = const(30)
 _PAUSE_MS = const(50)  # minimum interval between HELLOs
+# Every node pays milliseconds for every HELLO, so with many peers both grow by this much per peer.
+_PER_PEER_MS = const(6)
+_PEERS_MAX = const(20)  # a longer delay would make echoes too old
 _INTERVAL_MS = const(400)
 _BURST = const(7)
 _TRIES = const(5)  # how much of a burst may be used to repeat unanswered challenges
@@ -289,7 +293,12 @@ class Peers:
         self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
         # Add jitter so that nodes do not all answer a broadcast at once. A unicast needs none.
         is_one_of_many = message.dst == codes.EVERYONE and self._codec.src < codes.FIRST_CLIENT_ID
-        self._schedule(now_ms, is_exempt, _JITTER_MS if is_one_of_many else 0)
+        self._schedule(now_ms, is_exempt, self._scaled(_JITTER_MS) if is_one_of_many else 0)
+
+    def _scaled(self, delay_ms: int) -> int:
+        """Return `delay_ms`, or more if there are many peers, verified or not."""
+        peers = min(len(self._verified) + len(self._echoes), _PEERS_MAX)
+        return max(delay_ms, _PER_PEER_MS * peers) if peers > VOTERS_MAX else delay_ms
 
     def _add_echo(self, src: int, epoch: int, seq: int, asks: bool, is_exempt: bool) -> None:
         """Queue an echo for our next HELLO.
@@ -350,7 +359,7 @@ class Peers:
         self._is_hello_forced = self._is_exempt = False
         self._offered = 0
         self.due_ms = None
-        self._next_ms = now_ms + _PAUSE_MS
+        self._next_ms = now_ms + self._scaled(_PAUSE_MS)
         for (src, epoch), (_, asks) in echoes.items():
             if asks and not is_unanswered:  # repeat the challenge, unless the peer responds first
                 self._add_echo(src, epoch, 0, True, False)
