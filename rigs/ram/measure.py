@@ -79,7 +79,7 @@ def measure(on_progress: Callable[[str], None] = print) -> dict:
     """
     nodes = {}
     for name, profile in PROFILES.items():
-        simulation = Simulation(profile)
+        simulation = MeasuredCluster(profile)
         nodes[name] = [
             Replayed(simulation, node_id, trace) for node_id, trace in simulation.traces.items()
         ]
@@ -115,7 +115,7 @@ def gateway_memory() -> dict:
         return json.loads(chip.run(ACTIVE_GATEWAY.stem))
 
 
-class Simulation:
+class MeasuredCluster:
     """A recorded simulation: `idle_ms` without writes, then `writes`.
 
     Unless it `is_short`, the log fills up and a snapshot is sent. `traces` holds the traces of the

@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 @pytest.fixture(scope="module")
 def simulation():
-    return measure.Simulation(measure.PROFILES["full"], idle_ms=1000, writes=2, is_short=True)
+    return measure.MeasuredCluster(measure.PROFILES["full"], idle_ms=1000, writes=2, is_short=True)
 
 
 def test_replay_on_the_official_image_matches_the_simulator(simulation):

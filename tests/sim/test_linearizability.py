@@ -10,8 +10,8 @@ from raftnow.host_ui.client.store_text import contents
 from raftnow.raft.message import BUSY, COMMITTED, FULL, INDETERMINATE, MISMATCH, STALE
 from raftnow.tools.sim.linearizability import (
     Applied,
-    History,
     NotLinearizable,
+    OperationHistory,
     Read,
     Write,
     check,
@@ -48,7 +48,9 @@ def history(events):
     def those(kind):
         return [event for event in events if isinstance(event, kind)]
 
-    return History(sorted(those(Applied), key=lambda one: one.at_us), those(Write), those(Read))
+    return OperationHistory(
+        sorted(those(Applied), key=lambda one: one.at_us), those(Write), those(Read)
+    )
 
 
 SET = write(A1, 10, [15], 20)

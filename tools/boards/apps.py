@@ -2,6 +2,7 @@
 
 import ast
 import hashlib
+import io
 import re
 from pathlib import Path
 from typing import NamedTuple
@@ -87,6 +88,13 @@ def pack(name: str, modules: dict[str, bytes]) -> PackedApp:
     if len(head) >= APP_CHUNK_MAX:
         raise BoardError("%s: it has too many files: merge some of them" % name)
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
+
+
+def unpack(app: PackedApp) -> dict[str, bytes]:
+    """Return the modules that were passed to `pack`."""
+    bundle = io.BytesIO(app.bundle)
+    head = bundle.readline().decode().split()
+    return {name: bundle.read(int(size)) for name, size in zip(head[::2], head[1::2], strict=True)}
 
 
 def push(link: Link, app: PackedApp, nodes: list[int]) -> list[int]:

@@ -97,13 +97,18 @@ class SimulatedPlatform(Platform):
             runner.finish()
             return
         assert runner.run is not None
+        run, had_failed = runner.run, runner.run.error is not None
         try:
-            self._run_tasks(runner.run)
-        except Unstoppable:
+            self._run_tasks(run)
+        except Unstoppable as error:
+            self._node.world.app_failed(self._node, error)
             runner.restart_without_app(BLOCKED)
         except Reset:
             self._node.world.reset_after_crash(self._node.id, "after machine.reset()")
         else:
+            # sys.exit() and deep sleep end a run too, but are not failures.
+            if not had_failed and (run.violation or isinstance(run.error, Exception)):
+                self._node.world.app_failed(self._node, run.error)
             if self._chip.held_us:
                 self._node.world.stall(self._node.id, self._chip.held_us / 1000)
 
@@ -183,6 +188,7 @@ class SimulatedPlatform(Platform):
             lambda: node.now_us,
             lambda ms, call: loop.call_later(ms / 1000, call),
         )
+        self.chip.random, self.chip.on_output = node.app_random, node.set_output
         self._modules = Modules(self.chip, self._sources, self.print_line)
         vars(self._modules.load("machine")).update(run.power_functions())
 

@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
+from random import Random
 from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
 
@@ -30,10 +31,11 @@ LINES_MAX = 100 * STEP_MAX_MS
 FREE_HEAP = 100_000
 # CPython modules that a board also has. Apps use them unchanged.
 SAME = """
-    array binascii cmath collections errno hashlib heapq io json math random re struct sys
+    array binascii cmath collections errno hashlib heapq io json math re struct sys
     __future__ typing
 """
 OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
+_RANDOM = "choice getrandbits randint random randrange seed uniform"  # what MicroPython has
 _CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
 OTHERS = "bluetooth btree esp esp32 espnow framebuf network os requests select socket ssl umqtt vfs"
 
@@ -59,6 +61,10 @@ class FakeChip:
         rtc: The backing file of the RTC memory.
         now_us: Returns the node's clock.
         later: `later(ms, call)` schedules `call()` between two steps of the app.
+
+    Attributes:
+        random: The source of the app's `random` module.
+        on_output: Called with the message of `tell` after an output has changed.
     """
 
     def __init__(
@@ -71,6 +77,8 @@ class FakeChip:
     ):
         self.link = SimpleNamespace(mac=mac)
         self.rtc = rtc
+        self.random = Random()
+        self.on_output: Callable[[dict], object] = lambda message: None
         self.settings: dict = {}
         self.words: dict = {}
         self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
@@ -86,10 +94,9 @@ class FakeChip:
 
     def tell(self, message: dict) -> None:
         """Handle a message from the fakes. Only changes of an output are recorded."""
-        if "colours" in message:
-            self._put("lights", **message)
-        elif "pin" in message:
-            self._put("lamp", **message)
+        if "pin" in message:
+            self._put("lights" if "colours" in message else "lamp", **message)
+            self.on_output(message)
 
     def _put(self, kind, pin, **how):
         self.parts[pin] = {"kind": kind, "pin": pin, **how}
@@ -215,6 +222,8 @@ class Modules:
             viper=lambda function: function,
             schedule=lambda call, argument: chip._later(0, lambda: call(argument)),
         )
+        draws = {name: getattr(chip.random, name) for name in _RANDOM.split()}
+        self._loaded["random"] = _module("random", **draws)
         self._loaded["gc"] = _module(
             "gc", collect=gc.collect, mem_free=lambda: FREE_HEAP, mem_alloc=lambda: FREE_HEAP
         )

@@ -33,6 +33,8 @@ class LiveNode(SimulatedNode):
         random_range: Restricts the driver's random numbers: (0.2, 0.4) means 20 to 40 % of the
             requested range.
         hands: Maps a pin to the input value set by the user.
+        outputs: Maps a pin to its last output (FakeChip.tell), which outlasts the app.
+        app_random: The source of the app's random numbers.
         rtc: The RTC memory, which survives a reset.
         crashes: Counts consecutive crashes.
         platform: Runs the app.
@@ -43,6 +45,8 @@ class LiveNode(SimulatedNode):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self.hands: dict[int, float] = {}
+        self.outputs: dict[int, dict] = {}
+        self.app_random = Random("%d/app %d" % (self.world.seed, self.id))
         self.rtc = BytesIO(bytes(RTC_BYTES))
         self.crashes = Crashes(self.identity.numbers)
         self.platform = SimulatedPlatform(self)
@@ -62,8 +66,17 @@ class LiveNode(SimulatedNode):
             self.crashes.forget()
         self.platform.step(self.world.own_app)
 
+    def set_input(self, pin: int, value: float) -> None:
+        self.hands[pin] = float(value)
+        self.platform.touched(pin)
+
+    def set_output(self, message: dict) -> None:
+        self.outputs[message["pin"]] = message
+        self.world.outputs_changed()
+
     def power_off(self):
         self.platform.power_off()
+        self.outputs.clear()
         super().power_off()
 
     def random_below(self, n):
@@ -126,6 +139,12 @@ class AppWorld(World):
 
     def node_class(self, number):
         return LiveNode
+
+    def app_failed(self, node: LiveNode, error: BaseException) -> None:
+        """Called when the app on `node` has raised `error`, or has blocked the node."""
+
+    def outputs_changed(self) -> None:
+        """Called from within an app that has changed an output pin."""
 
     def _run_apps(self, _=None):
         self.at(self.now_us + 1000 * STEP_MS, self._run_apps, None)
@@ -255,16 +274,14 @@ class LiveWorld(AppWorld):
         self._input_tokens[node_id, pin] = token = object()
         node = self.nodes[node_id]
         if value or not node.hands.get(pin):
-            node.hands[pin] = float(value)
-            node.platform.touched(pin)
+            node.set_input(pin, value)
         else:  # delay the release, so that an app that polls its button sees the click
             self.at(self.now_us + 1000 * CLICK_MS, self._release, (node_id, pin, token))
 
     def _release(self, click):
         node_id, pin, token = click
         if self._input_tokens[node_id, pin] is token:
-            self.nodes[node_id].hands[pin] = 0.0
-            self.nodes[node_id].platform.touched(pin)
+            self.nodes[node_id].set_input(pin, 0)
 
     def run_at(self, speed: float) -> None:
         """Set the simulated seconds per real second, at most SPEED_MAX. 0 stops time."""

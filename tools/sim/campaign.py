@@ -10,7 +10,7 @@ from random import Random
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.tools.sim.checks import Violation
 from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
-from raftnow.tools.sim.faults import RandomFaults, settle
+from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults, settle
 from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.workers import workers
@@ -38,7 +38,7 @@ _LONG_EVERY = 40  # every n-th seed uses the default settings and outlasts every
 _SHORT_EVERY = 4  # every n-th seed has a short endurance phase
 _COVERAGE_NODES = 3  # smaller clusters skip the coverage check: conflicts and snapshots are rare
 _CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a normal one
-_DRIFTS_PPM = (100, 9000)  # two clocks may differ in rate by `drift_percent`, 2 by default
+_DRIFTS_PPM = (100, DRIFT_MAX_PPM)
 _PROGRESS_S = 5
 _SHRINK = "make shrink SEED=%d NODES=%d SECONDS=%g > new.txt"
 _SUMS = ("events", "virtual_seconds", "operations", *KINDS)

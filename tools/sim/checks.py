@@ -342,6 +342,11 @@ class Checks(SafetyChecks):
             self.broken("no node fails", template, node.id)
         fresh.clear()
 
+    @property
+    def store(self):
+        """The state machine after all committed entries."""
+        return self._state_machine
+
     def configurations(self):
         """Return the configurations in use: the last committed one, and each node's latest."""
         return [self._configurations[-1]] + [

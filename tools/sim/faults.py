@@ -26,6 +26,7 @@ from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.sim.workload import Workload
 
 LIVENESS_MS = 10_000  # 33 times the longest election timeout
+DRIFT_MAX_PPM = 9000  # two clocks may differ in rate by `drift_percent`, 2 by default
 _KIND = "kind_"  # prefix of the methods that define a kind of fault
 _SHARE = 0.5  # of the runs that have a given kind of fault
 _SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
@@ -52,6 +53,7 @@ class RandomFaults:
         world: The World in which the faults are scheduled.
         seconds: How long they last from now, in virtual time.
         only: Comma-separated kinds of faults, or "" to let the seed choose.
+        stream: The name of the random stream, which is derived from the world's seed.
 
     Attributes:
         kinds: The names of the chosen kinds.
@@ -60,9 +62,9 @@ class RandomFaults:
         ValueError: `only` names an unknown kind.
     """
 
-    def __init__(self, world, seconds, only=""):
+    def __init__(self, world, seconds, only="", stream="faults"):
         self.world = world
-        self.random = random = Random("%d/faults" % world.seed)
+        self.random = random = Random("%d/%s" % (world.seed, stream))
         self._ids = list(world.nodes)
         self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._end_us = world.now_us + int(seconds * 1_000_000)
@@ -484,6 +486,44 @@ class RandomFaults:
         others = [node.id for node in self.world.alive() if node.id != leader]
         if others:
             self._propose(self.random.choice(others))
+
+
+class AssumedFaults(RandomFaults):
+    """The faults that an app must tolerate. They write nothing, and none acts after `seconds`.
+
+    A pause and the flash writes around it together stay below a lock's margin of 0.5 s. Each
+    `number` gives other faults.
+    """
+
+    _ALWAYS = ("crashes", "partitions")
+    _SOMETIMES = ("loss", "delay", "duplicates", "cuts", "power_cuts", "blackouts", "slow_flash")
+    _SOMETIMES += ("replays", "transfers", "successions", "pauses", "noise", "one_way_links")
+
+    def __init__(self, world, seconds: float, number: int):
+        random = Random("%d/kinds %d" % (world.seed, number))
+        kinds = [*self._ALWAYS, *(kind for kind in self._SOMETIMES if random.random() < _SHARE)]
+        super().__init__(world, seconds, ",".join(kinds), "faults %d" % number)
+
+    def kind_slow_flash(self, strength):
+        for node_id in self._ids:
+            self.world.slow(node_id, 2, round(0.05 * strength, 3), self.random.randrange(20, 80))
+
+    def kind_pauses(self, strength):
+        self._longest_pause_ms = 20 + 230 * strength
+        self._next_pause_us = 0
+        self._every(1000 - 900 * strength, self._pause)
+
+    def _pause(self):
+        if self.world.now_us >= self._next_pause_us:  # or pauses could add up
+            self._next_pause_us = self.world.now_us + 500_000
+            super()._pause()
+
+    def _later(self, delay_us, function, *arguments):
+        if self.world.now_us + delay_us < self._end_us:
+            super()._later(delay_us, function, *arguments)
+
+    def _propose(self, node_id):
+        pass
 
 
 def jump_clock(world, random: Random) -> None:

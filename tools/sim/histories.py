@@ -1,14 +1,14 @@
 """The history of a World's clients, for tools.sim.linearizability."""
 
 from raftnow.raft.message import COMMITTED, REJECTED
-from raftnow.tools.sim.linearizability import History, NotLinearizable, Read, Write, check
+from raftnow.tools.sim.linearizability import NotLinearizable, OperationHistory, Read, Write, check
 
 LINEARIZABILITY = "linearizability"  # the name of the property
 
 
-def history_of(world) -> History:
-    """Return the History of all writes and reads in `world` so far."""
-    return History(
+def history_of(world) -> OperationHistory:
+    """Return the OperationHistory of all writes and reads in `world` so far."""
+    return OperationHistory(
         list(world.checks.applied),
         [_write(proposal) for proposal in world.proposals],
         [_read(reading) for reading in world.readings if reading.code == COMMITTED],

@@ -120,7 +120,7 @@ class Read:
 
 
 @dataclass(slots=True)
-class History:
+class OperationHistory:
     """All operations on a store of `bytes_max` since it was new. `applied` is in order of time."""
 
     applied: list[Applied] = field(default_factory=list)
@@ -133,7 +133,7 @@ class History:
         return "".join("%s\n" % line for line in [*calls, *self.applied])
 
 
-def check(history: History) -> None:
+def check(history: OperationHistory) -> None:
     """Raise NotLinearizable unless the applied writes explain all responses in `history`."""
     states = [contents(KeyValueStore())]  # states[n]: after n applied writes
     for applied, write in zip(history.applied, _requests(history), strict=True):
@@ -171,7 +171,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     return after, COMMITTED, total
 
 
-def _requests(history: History) -> list[Write]:
+def _requests(history: OperationHistory) -> list[Write]:
     """Return the write that caused each of `history.applied`. No write causes two."""
     waiting = defaultdict(list)  # command -> the writes that have not been applied yet
     for write in sorted(history.writes, key=attrgetter("called_us")):
@@ -203,7 +203,7 @@ def _may_cause(write: Write, applied: Applied) -> bool:
     return write.code in (*_STORE_CODES, BAD_COMMAND) and write.index == applied.index
 
 
-def _check_reads(history: History, states: list[Values]) -> None:
+def _check_reads(history: OperationHistory, states: list[Values]) -> None:
     moments = [applied.at_us for applied in history.applied]
     # boot -> (return time, the oldest state that its node can still have) after each read
     floors = defaultdict(lambda: [(-inf, 0)])

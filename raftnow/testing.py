@@ -1,0 +1,360 @@
+"""Test an app on simulated nodes, in virtual time and under random faults.
+
+    from raftnow.testing import Simulation
+
+    def test_a_button_switches_all_lamps():
+        with Simulation("lamp.py", nodes=3) as sim:
+            sim.run(seconds=1)
+            sim.nodes[0].click(0)
+            sim.run_until(lambda: all(node.pin(2) for node in sim.nodes), timeout=1)
+
+The nodes run the real firmware, with a simulated radio, flash and pins. A simulation uses no
+threads, ports or files, and depends only on its seed. This module exists on hosts only.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from os import PathLike
+from pathlib import Path
+from typing import Any, Self
+
+from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.raft.message import COMMITTED, FULL
+from raftnow.raft.results import RESULT_TEXTS
+from raftnow.tools.boards.apps import load, unpack
+from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
+from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
+from raftnow.tools.sim.histories import check_linearizability
+
+__all__ = ["SimulationNode", "Simulation", "SimulationFailure"]
+
+_LINES_SHOWN = 10
+
+
+class SimulationFailure(AssertionError):
+    """A simulation failed. The message names the reason, the seed and the simulated time."""
+
+
+class SimulationNode:
+    """One node of a `Simulation`.
+
+    Attributes:
+        id: The node id, from 1.
+        name: The node's name, by default `node1`, `node2` and so on.
+        output: The lines that the node has printed, oldest first, also before its restarts.
+    """
+
+    def __init__(self, simulation: "Simulation", node: LiveNode, name: str):
+        self.id: int = node.id
+        self.name: str = name
+        self.output: list[str] = []
+        self._simulation = simulation
+        self._node = node
+
+    def __repr__(self) -> str:
+        return "<node %s>" % self.name
+
+    @property
+    def alive(self) -> bool:
+        """True while the node is running."""
+        return self._node.alive
+
+    def pin(self, number: int) -> float:
+        """Return the level of an output: 0 or 1, or the duty cycle of a PWM output from 0 to 1.
+
+        It is 0 if the node is off or has never driven the pin. As on a board, a pin keeps its
+        level when the app ends.
+        """
+        return self._node.outputs.get(number, {}).get("level", 0)
+
+    def pixels(self, pin: int) -> list[tuple[int, ...]]:
+        """Return the colours that the NeoPixel strip at `pin` shows; empty if the node is off."""
+        return [tuple(colour) for colour in self._node.outputs.get(pin, {}).get("colours", ())]
+
+    def get(self, key: str | int, default: Any = None) -> Any:
+        """Return this node's copy of a value, or `default` if it has none or is off."""
+        value = self._node.running.state_machine.get(key) if self.alive else None
+        return default if value is None else value
+
+    def press(self, pin: int) -> None:
+        """Hold the button at `pin` down. That inverts the input: with a pull-up, it reads 0."""
+        self.set_sensor(pin, 1)
+
+    def release(self, pin: int) -> None:
+        """Release the button at `pin`."""
+        self.set_sensor(pin, 0)
+
+    def click(self, pin: int, seconds: float = CLICK_MS / 1000) -> None:
+        """Press the button at `pin`, run the simulation for `seconds`, and release the button."""
+        self.press(pin)
+        self._simulation.run(seconds)
+        self.release(pin)
+
+    def set_sensor(self, pin: int, value: float) -> None:
+        """Set the input at `pin`: 0 to 1 for an ADC, degrees Celsius for a DHT or a DS18X20."""
+        self._node.set_input(pin, value)
+
+
+_Which = SimulationNode | int | str  # a node, its id or its name
+
+
+class _World(AppWorld):
+    """A checked world that tells its simulation about failing apps and about changes."""
+
+    def __init__(self, simulation: "Simulation", seed: int, nodes: int):
+        self._simulation = simulation
+        self._applied: dict[int, int] = {}  # node id -> its applied index
+        options = {"drift_ppm": DRIFT_MAX_PPM, "watcher": self, "replay": "the same test"}
+        super().__init__(simulation._on_output, seed, nodes, **options)
+
+    def app_failed(self, node: LiveNode, error: BaseException) -> None:
+        self._simulation._on_app_error(node.id, error)
+
+    def outputs_changed(self) -> None:
+        self._simulation._check_conditions()
+
+    def changed(self, node: LiveNode) -> None:
+        if self._applied.get(node.id) != node.raft.applied_index:
+            self._applied[node.id] = node.raft.applied_index
+            self._simulation._check_conditions()
+
+    def died(self, node: LiveNode, how: str) -> None:
+        self._simulation._check_conditions()
+
+
+class Simulation:
+    """A cluster of simulated nodes that all run one app.
+
+    Time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`. They
+    raise `SimulationFailure` if the app raises an exception or blocks its node, if a condition of
+    `always` is false, or if one of Raft's invariants is violated. Leaving the `with` block checks
+    that all reads and writes were linearizable. Where a method takes a node, its id or name works
+    too.
+
+    Args:
+        app: The path of the app: a Python file, or a folder of them.
+        nodes: The number of nodes, or their names.
+        seed: Determines every random choice, also those of the app's `random` module.
+        allow: The exceptions that the app may raise. It is then restarted, as on a board.
+
+    Attributes:
+        nodes: The nodes, in the order of their ids. They boot within the first 0.2 s.
+        seed: The seed.
+
+    Raises:
+        ValueError: There are no nodes, or two have the same name.
+        UserError: A board could not run the app. The message names the file and line.
+    """
+
+    def __init__(
+        self,
+        app: str | PathLike[str],
+        nodes: int | Sequence[str] = 3,
+        *,
+        seed: int = 1,
+        allow: type[BaseException] | tuple[type[BaseException], ...] = (),
+    ):
+        names = ["node%d" % (n + 1) for n in range(nodes)] if isinstance(nodes, int) else nodes
+        if not names or isinstance(names, str) or len(set(names)) < len(names):
+            raise ValueError("nodes must be a positive number or a list of different names")
+        self.seed: int = seed
+        self._allow = allow
+        self._conditions: list[Callable[[], object]] = []
+        self._failure: SimulationFailure | None = None
+        self._console: list[str] = []
+        self._chaos_calls = 0
+        self._world = _World(self, seed, len(names))
+        self._world.own_app = unpack(load(Path(app), is_source=True))
+        pairs = zip(self._world.nodes.values(), names, strict=True)
+        self.nodes: list[SimulationNode] = [
+            SimulationNode(self, node, name) for node, name in pairs
+        ]
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *details: object) -> None:
+        try:
+            if kind is None:
+                self._do(check_linearizability, self._world)
+        finally:
+            for node in self._world.nodes.values():
+                node.platform.power_off()
+
+    # State
+
+    @property
+    def now(self) -> float:
+        """The simulated time since the start, in seconds."""
+        return self._world.now_us / 1_000_000
+
+    @property
+    def leader(self) -> SimulationNode | None:
+        """The leader with the highest term, or None if there is none."""
+        leader = self._world.leader()
+        return None if leader is None else self.node(leader)
+
+    def node(self, which: _Which) -> SimulationNode:
+        """Return the node with this id or name. Raises ValueError if there is none."""
+        for node in self.nodes:
+            if which in (node, node.id, node.name):
+                return node
+        names = ", ".join(node.name for node in self.nodes)
+        raise ValueError("there is no node %r: use an id from 1, or one of %s" % (which, names))
+
+    # The store
+
+    def get(self, key: str | int, default: Any = None) -> Any:
+        """Return the last committed value of `key`, or `default`. No time passes."""
+        value = self._world.checks.store.get(key)
+        return default if value is None else value
+
+    def set(self, key: str | int, value: Any, timeout: float = 5) -> None:
+        """Set `key` through the leader, and run until that is committed.
+
+        Raises:
+            SimulationFailure: The store is full, or there was no quorum for `timeout` seconds.
+        """
+        self._write(set_command(key, value), timeout)
+
+    def delete(self, key: str | int, timeout: float = 5) -> None:
+        """Delete `key`. This runs and raises as `set` does."""
+        self._write(delete_command(key), timeout)
+
+    def _write(self, command: bytes, timeout: float) -> None:
+        world, end = self._world, self.now + timeout
+        while self._run(world.leader, end - self.now) and self.now < end:
+            leader = world.nodes[world.leader() or 0]
+            proposal = self._do(world.propose, leader.id, command)
+            self._run(lambda p=proposal, node=leader: p.code or not node.alive, end - self.now)
+            if proposal.code == COMMITTED:
+                return
+            if proposal.code == FULL:
+                raise self._fail("the write was " + RESULT_TEXTS[FULL])
+            self.run(0.05)
+        raise self._fail("the write was not committed within %g s: is there a quorum?" % timeout)
+
+    # Time
+
+    def always(self, condition: Callable[[], object]) -> None:
+        """Require `condition()` to be true now, and whenever a pin, a store or the power changes.
+
+        The condition must only read the simulation's state.
+        """
+        self._conditions.append(condition)
+        self._do(self._check_conditions)
+
+    def run(self, seconds: float) -> None:
+        """Run for `seconds` of simulated time."""
+        self._run(lambda: False, seconds)
+
+    def run_until(self, condition: Callable[[], object], timeout: float = 10) -> None:
+        """Run until `condition()` is true.
+
+        Raises:
+            SimulationFailure: It is still false after `timeout` seconds of simulated time.
+        """
+        if not self._run(condition, timeout):
+            raise self._fail("%s is still false after %g s" % (_describe(condition), timeout))
+
+    def chaos(self, seconds: float) -> None:
+        """Run for `seconds` under random faults, then heal all links and restart all dead nodes.
+
+        The seed chooses among power cuts, partitions, cut links, leader changes, pauses, slow flash
+        writes, and lost, late, duplicated and corrupted frames. No node stalls for 0.5 s, and no
+        flash is erased.
+        """
+        self._chaos_calls += 1
+        AssumedFaults(self._world, seconds, self._chaos_calls)
+        self.run(seconds)
+        self._do(self._world.repair)
+
+    # Faults
+
+    def kill(self, node: _Which) -> None:
+        """Cut the node's power until `restart`."""
+        self._do(self._world.kill, self.node(node).id)
+
+    def restart(self, node: _Which) -> None:
+        """Power the node on. If it is running, cut its power first."""
+        self.kill(node)
+        self._do(self._world.start, self.node(node).id)
+
+    def partition(self, *groups: Iterable[_Which]) -> None:
+        """Split the network into `groups`. The nodes that are in no group form another one."""
+        ids = [[self.node(node).id for node in group] for group in groups]
+        rest = [node.id for node in self.nodes if not any(node.id in group for group in ids)]
+        self._world.partition([group for group in [*ids, rest] if group])
+
+    def cut(self, one: _Which, other: _Which) -> None:
+        """Cut the link between two nodes, in both directions."""
+        self._world.cut_link(self.node(one).id, self.node(other).id)
+
+    def row(self, reach: int = 1) -> None:
+        """Place the nodes in a row, in which each reaches only the next `reach` on either side."""
+        self._world.row(reach)
+
+    def heal(self) -> None:
+        """Undo every `partition`, `cut` and `row`."""
+        self._world.heal()
+
+    # Failures are recorded where they occur and raised by `_do`, so that no app can catch them.
+
+    def _run(self, condition: Callable[[], object], seconds: float) -> bool:
+        world = self._world
+        end_ms = world.now_ms + 1000 * max(0, seconds)
+        if self._do(world.run_until_true, lambda: self._failure or condition(), 1000 * seconds):
+            return True
+        world.run_until(end_ms)  # no event is left before then
+        return bool(condition())
+
+    def _do(self, action: Callable[..., Any], *arguments: object) -> Any:
+        __tracebackhide__ = True  # for pytest
+        result = None
+        try:
+            result = action(*arguments)
+        except Violation as violation:
+            self._record(_bug_report(violation), violation)
+        if self._failure is not None:
+            raise self._failure
+        return result
+
+    def _fail(self, reason: str) -> SimulationFailure:
+        head = "%s (seed %d, at %.3f s)" % (reason, self.seed, self.now)
+        return SimulationFailure("\n  ".join([head, *self._console[-_LINES_SHOWN:]]))
+
+    def _record(self, reason: str, cause: BaseException | None = None) -> None:
+        if self._failure is None:
+            self._failure = self._fail(reason)
+            self._failure.__cause__ = cause
+
+    def _check_conditions(self) -> None:
+        for condition in self._conditions:
+            try:
+                if not condition():
+                    self._record("%s is not always true" % _describe(condition))
+            except Exception as error:
+                self._record("%s raised %r" % (_describe(condition), error), error)
+
+    def _on_app_error(self, node_id: int, error: BaseException) -> None:
+        if isinstance(error, Violation):
+            self._record(_bug_report(error), error)
+        elif not isinstance(error, self._allow):
+            self._record("the app on %s raised %r" % (self.node(node_id).name, error), error)
+
+    def _on_output(self, node_id: int, text: str) -> None:
+        node = self.node(node_id)
+        for line in text.split("\n"):
+            node.output.append(line)
+            self._console.append("%.3f s %s: %s" % (self.now, node.name, line))
+
+
+def _bug_report(violation: Violation) -> str:
+    return "a bug in raftnow, please report it: %s: %s" % (violation.property, violation.facts)
+
+
+def _describe(condition: Callable[[], object]) -> str:
+    code = getattr(condition, "__code__", None)
+    if code is None:
+        return repr(condition)
+    return "the condition at %s:%d" % (Path(code.co_filename).name, code.co_firstlineno)

@@ -1,0 +1,123 @@
+"""raftnow.testing, used as its users do."""
+
+import re
+import traceback
+from pathlib import Path
+
+import pytest
+
+from raftnow.testing import Simulation, SimulationFailure
+from raftnow.tools.sim import histories
+
+_HEAD = "import asyncio, random, time\nfrom machine import ADC, Pin\nasync def main(cluster):\n"
+DICE = (
+    "while True:",
+    "    print(random.random(), time.ticks_ms())",
+    "    await asyncio.sleep(random.uniform(0.1, 0.3))",
+)
+
+
+@pytest.fixture
+def app(tmp_path):
+    def write(*lines):
+        (tmp_path / "app.py").write_text(_HEAD + "".join("    %s\n" % line for line in lines))
+        return tmp_path / "app.py"
+
+    return write
+
+
+def test_the_documented_test_passes(tmp_path, monkeypatch):
+    page = (Path(__file__).parent.parent / "docs" / "testing-your-app.md").read_text()
+    source, test = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    (tmp_path / "alarm.py").write_text(source)
+    monkeypatch.chdir(tmp_path)
+    exec(test + "test_alarm()", {})
+
+
+def test_exception_fails_with_the_traceback_of_the_app(app):
+    with pytest.raises(SimulationFailure, match=r"ZeroDivision.*seed 7, at 1\.\d+ s") as failure:
+        with Simulation(app("await asyncio.sleep(1)", "1 / 0"), seed=7) as sim:
+            sim.run(2)
+    assert 'app.py", line 5' in "".join(traceback.format_exception(failure.value))
+
+
+def test_blocking_app_fails(app):
+    with pytest.raises(SimulationFailure, match="Blocked"), Simulation(app("time.sleep(5)")) as sim:
+        sim.run(1)
+
+
+def test_allowed_exception_restarts_the_app_and_pins_last_until_power_off(app):
+    path = app("print('up')", "Pin(2, Pin.OUT).on()", "1 / 0")
+    with Simulation(path, 1, allow=ZeroDivisionError) as sim:
+        node = sim.nodes[0]
+        sim.run(0.8)
+        assert node.pin(2) == 1
+        sim.run_until(lambda: node.output.count("up") == 2)
+        sim.kill(node)
+        assert node.pin(2) == 0 and not node.alive
+
+
+def test_always_sees_a_pulse_within_one_step(app):
+    with pytest.raises(SimulationFailure, match=r"test_testing.py:\d+ is not always true"):
+        with Simulation(app("Pin(2, Pin.OUT).on()", "Pin(2).off()")) as sim:
+            sim.always(lambda: not sim.nodes[0].pin(2))
+            sim.run(1)
+
+
+def test_always_sees_a_change_of_the_store(app):
+    with pytest.raises(SimulationFailure, match="not always"), Simulation(app("pass")) as sim:
+        sim.always(lambda: sim.get("a") != 2)
+        sim.set("a", 2)
+
+
+def test_sensor_reaches_the_app(app):
+    with Simulation(app("print(ADC(32).read_u16())"), 1) as sim:
+        sim.node(1).set_sensor(32, 1)
+        sim.run_until(lambda: sim.node(1).output == ["65535"])
+
+
+def test_partition_holds_back_writes_until_it_heals(app):
+    with Simulation(app("pass"), ["a", "b", "c"]) as sim:
+        sim.partition(["a"])
+        sim.set("x", 1)
+        with pytest.raises(SimulationFailure, match="still false after 1 s"):
+            sim.run_until(lambda: sim.node("a").get("x"), timeout=1)
+        sim.cut("b", "c")
+        with pytest.raises(SimulationFailure, match="quorum"):
+            sim.delete("y", timeout=1)
+        sim.heal()
+        sim.run_until(lambda: sim.node("a").get("x") == 1)
+
+
+def test_ends_of_a_row_depend_on_the_node_between_them(app):
+    with Simulation(app("pass")) as sim:
+        sim.row()
+        sim.set("x", 1)
+        sim.kill(2)
+        with pytest.raises(SimulationFailure, match="quorum"):
+            sim.set("x", 2, timeout=1)
+
+
+def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
+    path = app(*DICE)
+    with Simulation(path) as one, Simulation(path) as same, Simulation(path, seed=2) as other:
+        for _ in range(2):
+            for sim in (one, same, other):
+                sim.chaos(1)
+    outputs = [[node.output for node in sim.nodes] for sim in (one, same, other)]
+    assert outputs[0] == outputs[1] != outputs[2] and outputs[0][0] != outputs[0][1]
+
+
+def test_chaos_restarts_nodes_and_leaves_the_store_to_the_app(app):
+    with Simulation(app("print('up')")) as sim:
+        sim.chaos(8)
+        assert not sim._world.proposals
+        assert any(node.output.count("up") > 1 for node in sim.nodes), "no node restarted"
+
+
+def test_writes_of_the_app_are_checked_for_linearizability(app):
+    with pytest.raises(SimulationFailure, match="linearizability"):
+        with Simulation(app("await asyncio.sleep(1)", "await cluster.add('n', 1)")) as sim:
+            sim.run_until(lambda: sim.get("n") == 3)
+            histories.check_linearizability(sim._world)
+            sim._world.proposals.pop()
