@@ -8,7 +8,7 @@ import asyncio
 from machine import Pin
 
 BUTTON = 0
-KEY = 0  # in the store
+KEY = "0"  # in the store
 
 
 def show(key, value):

@@ -7,7 +7,7 @@ is stale.
 import asyncio
 import time
 
-VALUE, COUNT = 0, 1  # keys in the store
+VALUE, COUNT = "0", "1"  # keys in the store
 PERIOD_S = 1
 OLD_MS = 5000
 

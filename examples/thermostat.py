@@ -33,6 +33,6 @@ async def main(cluster):
                 if before is not None:
                     await cluster.set(GOAL, target)
                 before = target
-            heater.value(sensor.read_temp(rom) < await cluster.get(GOAL, STALE))
+            heater.value(sensor.read_temp(rom) < (await cluster.get(GOAL, STALE) or COLDEST))
     finally:  # the app was replaced or has failed
         heater.off()

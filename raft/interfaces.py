@@ -27,7 +27,7 @@ Fields = Sequence[tuple[str, str, str]]
 
 Buffer = bytes | bytearray | memoryview
 Key = int | str
-Value = int | str
+Value = int | float | bool | str | bytes
 
 
 class StateMachine(Protocol):

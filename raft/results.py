@@ -15,6 +15,6 @@ RESULT_TEXTS = {
     message.BAD_COMMAND: "rejected: the state machine does not know this command",
     message.OVERFLOW: "rejected: the sum does not fit into 32 bits",
     message.MISMATCH: "rejected: compare-and-set failed, the current value is different",
-    message.NOT_AN_INTEGER: "rejected: the key holds a string, not an integer",
+    message.NOT_AN_INTEGER: "rejected: the key does not hold an integer",
     message.FULL: "rejected: the store is full, delete something first",
 }

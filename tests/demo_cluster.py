@@ -4,6 +4,8 @@
         cluster.kill(1)
         assert link.wait_leader(5, other_than=1) == 2
 
+The store holds the demo's first values.
+
 Node 1 is the leader, and the live node with the lowest id wins each election. Clients cannot tell
 that the nodes are simulated, and those in this process use the simulator's clock. So a busy host
 slows a test down, but causes no election and no timeout.
@@ -109,6 +111,7 @@ class DemoCluster(Demo):
 
     def __enter__(self) -> "DemoCluster":
         assert self.world.run_until_true(self.world.leader, 5000) == 1
+        assert self.world.run_until_true(lambda: all(self.world.stores().values()), 5000)
         clock = SimpleNamespace(**vars(time))
         clock.monotonic, clock.sleep = lambda: self.world.now_ms / 1000, self.sleep
         self._patch.setattr(link, "clock_ms", lambda: int(self.world.now_ms))

@@ -23,7 +23,8 @@ from raftnow.firmware.gateway.mqtt import (
     STATE_OPTIONS,
     MqttClient,
 )
-from raftnow.firmware.store.kvstore import KEY_MAX_BYTES, STRING_MAX_BYTES, check_key, set_command
+from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES, encode_key
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 from raftnow.raft.results import RESULT_TEXTS
@@ -71,8 +72,9 @@ class BrokerConnection:
         self._id = "raftnow_" + identifier(self._cluster_name)
         self.is_online = False  # the broker has accepted the connection
         self._published = {}  # {key: value} as published; bounded by the size of the store
-        self._index = None  # the applied index at which the entire store was last published
-        self._position = 0  # where the search for changed keys continues
+        self._revision = 0  # the store's changes up to this one are published, or covered below
+        self._dirty = []  # keys that may differ from what is published
+        self._cursor = None  # during a pass over the whole store: the last key that it visited
         self._stale = []  # outdated retained topics: [(key, component) or (node id, None)]
         self._needs_resync = False
         self._resync_ms = 0  # no resync before this time
@@ -116,47 +118,50 @@ class BrokerConnection:
         elif now_ms >= self._poll_ms:
             self._poll_ms = now_ms + _POLL_MS
             self._publish_health()
-        elif not self._publish_next_key():
-            self._reconcile(now_ms)
+        else:
+            if not self._dirty and self._cursor is None:
+                self._reconcile(now_ms)
+                self._collect_changes()
+            if client.has_space():
+                self._publish_next_key()
 
     # Publishing to the broker.
 
     def _value(self, key):
         """Return the value of `key`. A switch that was never set is off."""
-        value = self._replica.state_machine.values.get(key)
+        value = self._replica.state_machine.get(key)
         if value is None and self._entities.get(key, {}).get("component") == "switch":
             return 0
         return value
 
-    def _publish_next_key(self):
-        """Publish the next changed key. Return False at the end of a pass over all keys.
+    def _collect_changes(self) -> None:
+        """Find the keys to publish next. Each gets a turn, so a busy key starves no other."""
+        store = self._replica.state_machine
+        if store.revision == self._revision:
+            return
+        changed = store.changed_since(self._revision)
+        self._revision = store.revision
+        if changed is None:
+            # A pass over the store does not find deleted keys, or switches that were never set.
+            self._cursor, changed = "", list(self._published) + list(self._entities)
+        self._dirty = changed
 
-        The scan resumes where it stopped, so that a busy key does not starve the others.
-        """
-        applied_index = self._replica.raft.applied_index
-        if self._index == applied_index:
-            return False
-        published = self._published
-        position = 0
-        for keys in (self._replica.state_machine.values, self._entities, published):
-            for key in keys:
-                position += 1
-                if position <= self._position:
-                    continue
-                value = self._value(key)
-                before = published.get(key)
-                if value != before:
-                    if value is None:
-                        del published[key]
-                    else:
-                        published[key] = value
-                    self._publish_change(key, before, value)
-                    self._position = position
-                    return True
-        if not self._position:  # positions shift, so only a pass without a change is complete
-            self._index = applied_index
-        self._position = 0
-        return False
+    def _publish_next_key(self) -> None:
+        """Look at one key that may have changed, and publish it if it has."""
+        if self._cursor is not None:
+            key = self._cursor = self._replica.state_machine.next_key(self._cursor)
+        else:
+            key = self._dirty.pop(0) if self._dirty else None
+        if key is None:
+            return
+        value, before = self._value(key), self._published.get(key)
+        if type(value) is type(before) and value == before:
+            return
+        if value is None:
+            del self._published[key]
+        else:
+            self._published[key] = value
+        self._publish_change(key, before, value)
 
     def _reconcile(self, now_ms: int) -> None:
         """Correct one stale topic, or else start a resync if one is due.
@@ -176,10 +181,10 @@ class BrokerConnection:
         elif self._needs_resync and now_ms >= self._resync_ms:
             self._needs_resync = False
             self._resync_ms = now_ms + _RESYNC_MS
-            self._published, self._health, self._index = {}, {}, None
+            self._published, self._health, self._revision = {}, {}, 0
             self._client.subscribe({self._base + "+/+": STATE_OPTIONS})
 
-    def _publish_value(self, key: int | str, value: int | str | None) -> None:
+    def _publish_value(self, key: str, value: object) -> None:
         topic = "%sstore/%s" % (self._base, level(key))
         self._client.publish(topic, "" if value is None else str(value))
 
@@ -200,7 +205,7 @@ class BrokerConnection:
             options.update({"command_topic": self._base + state + "/set", "qos": 1})
         options.update(self._entities.get(key, {}))
         options.pop("component", None)
-        title = "key %d" % key if isinstance(key, int) else key
+        title = "key " + key if is_decimal(key) else key
         self._describe(component, name, state, title, options)
 
     def _component(self, key, value):
@@ -212,7 +217,7 @@ class BrokerConnection:
             return component
         if value == "on" or value == "off":
             return "switch"
-        return "text" if isinstance(value, str) else "number"
+        return "text" if isinstance(value, (str, bytes)) else "number"
 
     def _publish_health(self):
         """Publish the leader and the reachability of each node."""
@@ -291,7 +296,7 @@ class BrokerConnection:
         session.
         """
         try:
-            text = str(data, "utf-8") if len(data) <= STRING_MAX_BYTES else None
+            text = str(data, "utf-8") if len(data) <= VALUE_MAX_BYTES else None
         except ValueError:
             text = ""
         levels = topic[len(self._base) :].split("/") if topic.startswith(self._base) else []
@@ -322,13 +327,15 @@ class BrokerConnection:
         """
         try:
             key, before = key_of(name), typed(None, text)
-            check_key(key)
+            encode_key(key)
         except ValueError:
             return None
         if level(key) != name:
             return None
-        if part == "node" and isinstance(key, int) and 0 < key < codes.FIRST_CLIENT_ID:
-            return None if key in self._members() else (key, None)
+        if part == "node" and is_decimal(key) and key[0] != "0":
+            node = int(key)
+            is_gone = node < codes.FIRST_CLIENT_ID and node not in self._members()
+            return (node, None) if is_gone else None
         value = self._value(key)
         if part != "store" or value is not None and text == str(value):
             return None
@@ -358,11 +365,11 @@ class BrokerConnection:
         try:
             if text is None:
                 template = "too long: a key has at most %d bytes, and a value %d"
-                raise ValueError(template % (KEY_MAX_BYTES, STRING_MAX_BYTES))
+                raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
             if not text:
                 raise ValueError("the value is empty")
             key = key_of(name)
-            command = set_command(key, typed(self._replica.state_machine.values.get(key), text))
+            command = set_command(key, typed(self._replica.state_machine.get(key), text))
         except ValueError as error:
             self._finish(str(error))
             return
@@ -394,7 +401,7 @@ def typed(present, text):
         return int(integer)
     if present is None:
         return text
-    text = "it must be an integer, like the current value (%d): for a string, delete it first"
+    text = "it must be an integer, like the current value (%r): for a string, delete it first"
     raise ValueError(text % present)
 
 
@@ -423,8 +430,7 @@ def key_of(part):
     """Decode a topic level into a key: the inverse of `level`. Raises ValueError."""
     first, *others = part.encode().split(b"%")
     data = first + b"".join([unhexlify(one[:2]) + one[2:] for one in others])
-    name = str(data, "utf-8")
-    return int(name) if data.isdigit() else name  # on bytes, isdigit() accepts only ASCII digits
+    return str(data, "utf-8")
 
 
 def identifier(text):

@@ -20,7 +20,7 @@ from struct import pack, unpack
 from raftnow.firmware import admin
 from raftnow.firmware.config_values import ConfigError, is_decimal, pop_int, pop_string
 from raftnow.firmware.metadata import GATEWAY, with_field
-from raftnow.firmware.store.kvstore import check_key
+from raftnow.firmware.store.encoding import encode_key
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
@@ -88,18 +88,17 @@ class GatewaySettings:
         self.entities = {}
         entities = values.pop("entities", {})
         for name in entities if isinstance(entities, dict) else [entities]:
-            key = int(name) if isinstance(name, str) and is_decimal(name) else name
             if name is entities or not isinstance(entities[name], dict):
                 raise ConfigError("entities needs a table for each key: [gateway.entities.lamp]")
             try:
-                check_key(key)
+                encode_key(name)
             except ValueError as error:
                 raise ConfigError("entities: %s" % error)
             component = entities[name].get("component", "sensor")  # it becomes part of a topic
             if not isinstance(component, str) or not component.replace("_", "").isalpha():
                 text = "entities: component must be a name like switch or binary_sensor, not %r"
                 raise ConfigError(text % (component,))
-            self.entities[key] = entities[name]
+            self.entities[str(name)] = entities[name]
         for name in values:
             raise ConfigError("unknown setting %r of gateway" % name)
 

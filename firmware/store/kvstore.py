@@ -1,23 +1,35 @@
 """The replicated key-value store, and the encoding of its commands and snapshots.
 
-A key is an integer from 0 to 65535, or a string. A value is a signed 32-bit integer, or a string.
+A snapshot is the records of all keys (firmware/store/encoding.py), in ascending key order.
 
-    set       op u8 = 1, key, value (nil deletes the key)
-    add       op u8 = 2, key, delta
-    cas       op u8 = 3, key, expected value, new value (compare-and-set)
-    snapshot  key, value, key, value, ... in ascending key order, integers first
+A command is a sequence of clauses, which take effect together or not at all. A clause is an
+operation as u8, and a record:
 
-Keys and values share one encoding, which starts with a tag byte:
+    1  SET     set the key to the value; an absent value deletes the key
+    2  ADD     add the value, an integer, to the key; it is the only clause of its command
+    3  EXPECT  reject the command unless the key has the value
 
-    0..128    a string of that many UTF-8 bytes follows
-    129..253  the integers 0..124
-    254       any other integer follows, as i32
-    255       nil
+Clauses are in ascending key order, and a key occurs once. The exception is a SET after the EXPECT
+of the same key, which is a compare-and-set: its key is left out, and has the length 0.
 """
 
+from array import array
 from binascii import crc32
-from struct import pack, unpack_from
+from struct import pack
 
+from raftnow.firmware.store.change_log import ChangeLog
+from raftnow.firmware.store.encoding import (
+    ABSENT,
+    RESERVED,
+    are_equal,
+    decode_records,
+    decode_value,
+    encode_key,
+    encode_prefix,
+    encode_value,
+    key_end,
+    value_end,
+)
 from raftnow.raft.message import (
     BAD_COMMAND,
     COMMITTED,
@@ -31,21 +43,17 @@ from raftnow.raft.wire import COMMAND_MAX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+    from typing import Any
+
     from raftnow.raft.interfaces import Key, Value
 
 SET = const(1)
 ADD = const(2)
-CAS = const(3)
+EXPECT = const(3)
 
-_ZERO = const(129)
-_INTEGER = const(254)
-_NOTHING = const(255)
-_SMALL_MAX = const(124)
-
-KEY_MAX_BYTES = const(32)
-STRING_MAX_BYTES = const(128)
-BYTES_MAX = const(4500)  # enough for 500 integer keys with arbitrary integer values
-_FIRST_KEYS = const(5)
+BYTES_MAX = const(4500)  # 281 keys of ten letters, each with any integer
+BYTES_PER_KEY = const(9)  # limits the number of keys, and so the size of the index
 _DIGEST_MAX = const(0x3FFFFFFF)
 
 
@@ -53,172 +61,178 @@ def set_command(key: "Key", value: "Value") -> bytes:
     """Encode a command that sets `key` to `value`.
 
     Args:
-        key: An integer from 0 to 65535, or a string of 1 to 32 UTF-8 bytes that is not all digits.
-        value: A signed 32-bit integer, or a string of at most 128 UTF-8 bytes.
+        key: A string of 1 to 32 UTF-8 bytes. An integer stands for its decimal string.
+        value: A signed 32-bit integer, a finite float (rounded to 32 bits), a bool, or a string or
+            bytes of at most 128 bytes.
 
     Raises:
-        ValueError: The key or value is invalid. The message is suitable for end users. The other
-            command builders validate their arguments in the same way.
+        TypeError: The key or the value has another type.
+        ValueError: The key or the value is out of range. The messages are meant for end users. The
+            other command builders validate their arguments in the same way.
     """
     if value is None:
-        raise ValueError("a value is missing: to remove a key, delete it")
-    return _command(SET, key, value)
+        raise TypeError("None is not a value: to remove a key, delete it")
+    return _clause(SET, encode_key(key), value)
 
 
 def delete_command(key: "Key") -> bytes:
     """Encode a command that deletes `key`. Deleting a missing key succeeds."""
-    return _command(SET, key, None)
+    return _clause(SET, encode_key(key), None)
 
 
 def add_command(key: "Key", delta: int) -> bytes:
-    """Encode a command that adds `delta` to the value of `key`. A missing key counts as 0."""
+    """Encode a command that adds `delta` to the integer at `key`. A missing key counts as 0."""
     if type(delta) is not int:
-        raise ValueError("only an integer can be added, not %r" % (delta,))
-    return _command(ADD, key, delta)
+        raise TypeError("only an integer can be added, not %s" % type(delta).__name__)
+    return _clause(ADD, encode_key(key), delta)
 
 
 def cas_command(key: "Key", expected: "Value | None", value: "Value | None") -> bytes:
-    """Encode a compare-and-set command.
+    """Encode a compare-and-set: the same as `update_command({key: value}, {key: expected})`."""
+    return _checked(_clause(EXPECT, encode_key(key), expected) + _clause(SET, b"", value))
+
+
+def update_command(
+    changes: "Mapping[Any, Value | None]", expect: "Mapping[Any, Value | None] | None" = None
+) -> bytes:
+    """Encode a command that changes several keys atomically, if all expectations hold.
 
     Args:
-        key: The key to change.
-        expected: The value that the key must have, or None if it must be missing.
-        value: The new value, or None to delete the key.
+        changes: The new value of each key, or None to delete it.
+        expect: The value that each key must have, or None if it must be missing. Values are
+            compared as in Python (`1 == 1.0 == True`), after floats are rounded to 32 bits.
 
     Raises:
-        ValueError: An argument is invalid, or the command exceeds `raft.wire.COMMAND_MAX` bytes, as
-            it can with two long strings.
+        TypeError: An argument is not a dict, or a key or a value has the wrong type.
+        ValueError: A key or a value is out of range, both dicts are empty, or the command exceeds
+            `raft.wire.COMMAND_MAX` bytes.
     """
-    return _command(CAS, key, expected, value)
+    new, expected = _by_key(changes), _by_key({} if expect is None else expect)
+    command = b""
+    for key in sorted(set(new) | set(expected)):
+        if key in expected:
+            command += _clause(EXPECT, key, expected[key])
+        if key in new:
+            command += _clause(SET, b"" if key in expected else key, new[key])
+    if not command:
+        raise ValueError("an update needs at least one key")
+    return _checked(command)
 
 
-def _command(op: int, key: "Key", *values: "Value | None") -> bytes:
-    check_key(key)
-    command = bytes([op]) + _packed(key) + b"".join([_packed(value) for value in values])
-    if parse(command) is None:
-        raise ValueError("the string has characters that cannot be encoded in UTF-8")
+def _by_key(values: "Mapping[Any, Value | None]") -> "dict[bytes, Value | None]":
+    if not isinstance(values, dict):
+        raise TypeError("an update takes dicts of {key: value}, not %s" % type(values).__name__)
+    encoded = {encode_key(key): value for key, value in values.items()}
+    if len(encoded) != len(values):
+        raise ValueError("a key occurs twice, as an integer and as a string: use one of them")
+    return encoded
+
+
+def _clause(op: int, key: bytes, value: "Value | None") -> bytes:
+    return pack("BB", op, len(key)) + key + encode_value(value)
+
+
+def _checked(command: bytes) -> bytes:
     if len(command) > COMMAND_MAX:
-        text = "the command has %d bytes, but at most %d are allowed: shorten the key or values"
+        text = "the command has %d bytes, but at most %d fit: use fewer or shorter keys and values"
         raise ValueError(text % (len(command), COMMAND_MAX))
     return command
 
 
-def check_key(key: object) -> None:
-    """Raise ValueError, with a message for end users, unless `key` is a valid key."""
-    if isinstance(key, str):
-        size = len(key.encode())
-        # On a command line, an all-digit key would be parsed as an integer. The length check
-        # excludes non-ASCII digits, which only CPython's `isdigit` accepts.
-        if 1 <= size <= KEY_MAX_BYTES and not (key.isdigit() and size == len(key)):
-            return
-    elif type(key) is int and 0 <= key <= 0xFFFF:
-        return
-    text = "a key is an integer of 0 to 65535, or a string of 1 to %d bytes, not only digits"
-    raise ValueError(text % KEY_MAX_BYTES + ": not %r" % (key,))
-
-
-def _packed(value: "Value | None") -> bytes:
-    """Encode a key or a value. Raise ValueError if it has the wrong type or size."""
-    if isinstance(value, str):
-        data = value.encode()
-        if len(data) <= STRING_MAX_BYTES:
-            return pack("B", len(data)) + data
-        raise ValueError("a string has at most %d bytes, not %d" % (STRING_MAX_BYTES, len(data)))
-    if value is None:
-        return b"\xff"
-    if type(value) is not int:  # excludes bool, which is an int only on CPython
-        raise ValueError("a value must be an integer or a string, not %r" % (value,))
-    if 0 <= value <= _SMALL_MAX:
-        return pack("B", _ZERO + value)
-    if not -1 <= value >> 31 <= 0:
-        raise ValueError("%d does not fit into 32 bits (-2147483648..2147483647)" % value)
-    return pack("<Bi", _INTEGER, value)
-
-
-def _read(data: bytes, at: int) -> "tuple[Value | None, int]":
-    """Return the key or value at offset `at` and its end offset. Raise ValueError if malformed."""
-    if at < len(data):
-        head = data[at]
-        at += 1
-        if _ZERO <= head < _INTEGER:
-            return head - _ZERO, at
-        if head == _NOTHING:
-            return None, at
-        end = at + (4 if head == _INTEGER else head)
-        if end <= len(data):
-            if head < _ZERO:
-                text = str(data[at:end], "utf-8")
-                if len(text) == head or _is_strict_utf8(text):
-                    return text, end
-            else:
-                value = unpack_from("<i", data, at)[0]
-                # The encoding is canonical: small ones use one byte.
-                if not 0 <= value <= _SMALL_MAX:
-                    return value, end
-    raise ValueError("neither a string nor an integer")
-
-
-def _is_strict_utf8(text: str) -> bool:
-    """Return False for overlong forms and surrogates, which MicroPython's decoder accepts."""
-    return all([chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text])
-
-
-def parse(command: bytes) -> tuple | None:
-    """Decode a command.
-
-    Returns:
-        (op, key, expected value, value, offset after the key), or None if `command` is malformed.
-        The expected value is None unless op is CAS.
-    """
+def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
+    """Split a command into (operation, encoded key, encoded value); None if it is malformed."""
+    clauses = []
+    at, size, op, key = 0, len(command), 0, b""
     try:
-        op = command[0]
-        key, end = _read(command, 1)
-        expected, at = _read(command, end) if op == CAS else (None, end)
-        value, at = _read(command, at)
-        check_key(key)
+        while at < size:
+            previous_op, op = op, command[at]
+            if previous_op == EXPECT and op == SET and command[at + 1] == 0:
+                middle = at + 2
+            else:
+                middle = key_end(command, at + 1)
+                previous_key, key = key, bytes(command[at + 2 : middle])
+                if key <= previous_key:
+                    return None
+            at = value_end(command, middle)
+            value = bytes(command[middle:at])
+            if op == ADD:
+                if clauses or at < size or type(decode_value(value)) is not int:
+                    return None
+            elif op != SET and op != EXPECT:
+                return None
+            clauses.append((op, key, value))
     except (IndexError, ValueError):
         return None
-    is_known = op == SET or op == CAS or op == ADD and isinstance(value, int)
-    if at != len(command) or not is_known:
-        return None
-    return op, key, expected, value, end
+    return clauses or None
 
 
 class KeyValueStore:
     """A size-limited key-value store that implements `raft.interfaces.StateMachine`.
 
-    Initially, the keys 0 to 4 have the value 0.
+    The store is its own snapshot: one buffer of sorted records, with an index of their offsets.
+    Both are allocated once. It keeps no object per key, because those would fragment the heap.
+
+    Args:
+        bytes_max: The capacity in bytes, at most 65535. It must be the same on all nodes, because
+            they must reject the same commands.
 
     Attributes:
-        bytes_max: The maximum snapshot size in bytes, at most 65535. It must be the same on all
-            nodes, because they must reject the same commands.
-        changed: None, or a callback `changed(key, value)` for each key whose value changes. `value`
-            is None if the key was deleted.
-        values: The contents, as a dict.
+        keys_max: The maximum number of keys, a ninth of `bytes_max`.
+        buffer: The snapshot itself. Only read it, and keep no memoryview of it.
+        change_log: The keys that changed most recently.
     """
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self.bytes_max = bytes_max
-        self.changed = None
-        self.values = {}
-        self._size = 0  # the size of the snapshot in bytes; never above `bytes_max`
-        self._digest = 0
-        for key in range(_FIRST_KEYS):
-            self._put(_packed(key), key, None, 0)
+        self.keys_max = bytes_max // BYTES_PER_KEY
+        # MicroPython keeps the memory of an array that shrinks, and grows it there again.
+        self.buffer = bytearray(bytes_max)
+        self.buffer[:] = b""
+        self._offsets = array("H", bytes(2 * (self.keys_max + 1)))  # of each record, and the end
+        self._offsets[1:] = array("H")
+        self.change_log = ChangeLog()
 
     def get(self, key: "Key") -> "Value | None":
-        """Return the value of `key`, or None if it is missing.
+        """Return the value of `key`, or None if it is missing. Raises as `set_command` does."""
+        return decode_value(self._look_up(encode_key(key))[1])
 
-        Raises:
-            ValueError: `key` is not a valid key.
+    def items(self, prefix: str = "") -> "Iterator[tuple[str, Any]]":
+        """Return an iterator over the (key, value) pairs whose key begins with `prefix`.
+
+        They are sorted by key, and are those at the time of this call. The call only copies their
+        bytes; a chip then needs about 0.5 ms to decode each pair.
         """
-        check_key(key)
-        return self.values.get(key)
+        first = encode_prefix(prefix)
+        begin, end = self._find(first), self._find(first + RESERVED)
+        return decode_records(self.buffer[self._offsets[begin] : self._offsets[end]])
 
-    def keys(self) -> "list[Key]":
-        """Return all keys in ascending order, integers first."""
-        numbers: list[Key] = sorted([key for key in self.values if type(key) is int])
-        return numbers + sorted([key for key in self.values if type(key) is not int])
+    def next_key(self, after: str = "", prefix: str = "") -> str | None:
+        """Return the first key above `after` that begins with `prefix`, or None if there is none.
+
+        This walks the store one key at a time, without a copy, while the store may change.
+        """
+        first = encode_prefix(prefix)
+        at = self._offsets[self._find(max(first, encode_prefix(after) + b"\0"))]
+        if at == len(self.buffer):
+            return None
+        key = self.buffer[at + 1 : at + 1 + self.buffer[at]]
+        return str(key, "utf-8") if key < first + RESERVED else None
+
+    @property
+    def revision(self) -> int:
+        """A number that grows whenever a key changes. It is local to this node and this boot."""
+        return self.change_log.revision
+
+    def changed_since(self, revision: int) -> list[str] | None:
+        """Return the keys that were set or deleted since the store had `revision`, oldest first.
+
+        None means that any key may have changed: too many have (about 40), a snapshot was restored,
+        or `revision` is 0, which no store has.
+        """
+        changes = self.change_log.since(revision)
+        if changes is None:
+            return None
+        return [str(key, "utf-8") for _, key in changes if key < RESERVED]
 
     def check(self, command: bytes) -> int:
         """Return COMMITTED if `command` is well formed, otherwise BAD_COMMAND.
@@ -234,78 +248,104 @@ class KeyValueStore:
             COMMITTED, or the reason why nothing changed: BAD_COMMAND, MISMATCH, NOT_AN_INTEGER,
                 OVERFLOW or FULL.
         """
-        parts = parse(command)
-        if parts is None:
+        clauses = parse(command)
+        if clauses is None:
             return BAD_COMMAND
-        op, key, expected, value, end = parts
-        present = self.values.get(key)
-        if op == CAS and present != expected:
-            return MISMATCH
-        if op == ADD:
-            if isinstance(present, str):
-                return NOT_AN_INTEGER
-            value += present or 0
-            if not -1 <= value >> 31 <= 0:
-                return OVERFLOW
-        return self._put(command[1:end], key, present, value)
-
-    def _put(self, head: bytes, key: "Key", present: "Value | None", value: "Value | None") -> int:
-        if value == present:
-            return COMMITTED
-        before = b"" if present is None else head + _packed(present)
-        after = b"" if value is None else head + _packed(value)
-        size = self._size + len(after) - len(before)
-        if size > self.bytes_max:
+        writes = []
+        size, count = len(self.buffer), len(self._offsets) - 1
+        for op, key, value in clauses:
+            position, present = self._look_up(key)
+            if op == EXPECT:
+                if not are_equal(present, value):
+                    return MISMATCH
+                continue
+            if op == ADD:
+                total = 0 if present == ABSENT else decode_value(present)
+                if type(total) is not int:
+                    return NOT_AN_INTEGER
+                try:
+                    value = encode_value(total + decode_value(value))
+                except ValueError:
+                    return OVERFLOW
+            if value != present:
+                record = b"" if value == ABSENT else pack("B", len(key)) + key + value
+                replaced = 0 if present == ABSENT else 1 + len(key) + len(present)
+                writes.append((len(record) - replaced, key, position, replaced, record))
+                size += len(record) - replaced
+                count += (not replaced) - (not record)
+        if size > self.bytes_max or count > self.keys_max:
             return FULL
-        self._size = size
-        # The digest is a sum of per-key checksums, so an update takes constant time.
-        self._digest = self._digest + crc32(after) - crc32(before) & _DIGEST_MAX
-        if value is None:
-            del self.values[key]
-        else:
-            self.values[key] = value
-        if self.changed is not None:
-            self.changed(key, value)
+        writes.sort()  # those that shrink first, so that the store never outgrows its memory
+        for _, key, position, replaced, record in writes:
+            # With several writes, an earlier one may have moved the record.
+            self._replace(position if len(writes) == 1 else self._find(key), replaced, record)
+            self.change_log.add(key)
         return COMMITTED
+
+    def _find(self, key: bytes) -> int:
+        """Return the position of the first record whose key is not below `key`."""
+        buffer, offsets = self.buffer, self._offsets
+        low, high = 0, len(offsets) - 1
+        while low < high:
+            middle = (low + high) >> 1
+            at = offsets[middle] + 1
+            if buffer[at : at + buffer[at - 1]] < key:
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
+    def _look_up(self, key: bytes) -> tuple[int, bytes]:
+        """Return the position that the record of `key` has or would get, and its encoded value."""
+        buffer, position = self.buffer, self._find(key)
+        at = self._offsets[position]
+        middle = at + 1 + len(key)
+        if at == len(buffer) or buffer[at] != len(key) or buffer[at + 1 : middle] != key:
+            return position, ABSENT
+        return position, buffer[middle : self._offsets[position + 1]]
+
+    def _replace(self, position: int, size: int, record: bytes) -> None:
+        """Replace the record of `size` bytes at `position`. Either record may be empty."""
+        offsets = self._offsets
+        at = offsets[position]
+        self.buffer[at : at + size] = record
+        growth = len(record) - size
+        if growth:
+            if not size:
+                offsets[position:position] = offsets[position : position + 1]
+            for later in range(position + 1, len(offsets)):
+                offsets[later] += growth
+            if not record:
+                offsets[position : position + 1] = array("H")
 
     def snapshot(self) -> bytes:
         """Serialize the store. Equal states give equal bytes."""
-        chunks = []
-        for key in self.keys():
-            chunks.append(_packed(key))
-            chunks.append(_packed(self.values[key]))
-        return b"".join(chunks)
+        return bytes(self.buffer)
 
     def restore(self, data: bytes) -> None:
-        """Replace the contents with a snapshot, and call `changed` for each difference.
+        """Replace the contents with a snapshot.
 
         Raises:
-            ValueError: `data` is malformed or exceeds `bytes_max`. The store is unchanged.
+            ValueError: `data` is malformed or exceeds the capacity. The store is unchanged.
         """
-        if len(data) > self.bytes_max:
-            text = "the snapshot has %d bytes, but the store has space for %d"
-            raise ValueError(text % (len(data), self.bytes_max))
-        values = {}
-        digest = at = 0
-        last = False, -1
+        offsets = array("H", [0])
+        at, previous_key = 0, b""
         while at < len(data):
-            begin = at
-            key, at = _read(data, at)
-            value, at = _read(data, at)
+            middle = key_end(data, at)
+            key = bytes(data[at + 1 : middle])
+            at = value_end(data, middle)
             # Keys must be strictly ascending, which also rules out duplicates.
-            order = isinstance(key, str), key
-            if key is None or value is None or order <= last:
-                raise ValueError("invalid store snapshot at byte %d" % begin)
-            last = order
-            values[key] = value
-            digest = digest + crc32(data[begin:at]) & _DIGEST_MAX
-        before, self.values = self.values, values
-        self._size, self._digest = len(data), digest
-        if self.changed is not None:
-            for key in set(before) | set(self.values):
-                if self.values.get(key) != before.get(key):
-                    self.changed(key, self.values.get(key))
+            if key <= previous_key or data[middle] == ABSENT[0]:
+                raise ValueError("invalid store snapshot before byte %d" % at)
+            if at > self.bytes_max or len(offsets) > self.keys_max:
+                text = "the snapshot is too large: the store has space for %d bytes and %d keys"
+                raise ValueError(text % (self.bytes_max, self.keys_max))
+            previous_key = key
+            offsets.append(at)
+        self.buffer[:] = data
+        self._offsets[:] = offsets
+        self.change_log.reset()
 
     def digest(self) -> int:
         """Return a 30-bit hash of the contents. Equal states have equal digests."""
-        return self._digest
+        return crc32(self.buffer) & _DIGEST_MAX

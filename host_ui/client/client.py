@@ -203,7 +203,7 @@ class Client:
             self._receive(record, now_ms)
 
     def ask(
-        self, what: str, node: int | None, key: Key, values: Sequence[Value], now_ms: int
+        self, what: str, node: int | None, key: Key | int, values: Sequence[Value], now_ms: int
     ) -> Command:
         """Submit a write. It is applied at most once, even if it fails over to another node.
 
@@ -223,7 +223,7 @@ class Client:
         """
         return self.change(node, CHANGES[what](key, *values), now_ms)
 
-    def set(self, node: int | None, key: Key, value: Value, now_ms: int) -> Command:
+    def set(self, node: int | None, key: Key | int, value: Value, now_ms: int) -> Command:
         """Set `key` to `value`. See `ask`."""
         return self.ask("set", node, key, (value,), now_ms)
 

@@ -1,12 +1,13 @@
 """Parsing and formatting of the store's keys, values and commands (firmware/store/kvstore.py)."""
 
 import json
-import re
 
 from raftnow.firmware.gateway.entities import typed
+from raftnow.firmware.store.encoding import decode_value, encode_key
 from raftnow.firmware.store.kvstore import (
     ADD,
-    CAS,
+    EXPECT,
+    SET,
     KeyValueStore,
     add_command,
     cas_command,
@@ -25,8 +26,8 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.sessions import commands_offset
 
-Key = int | str  # a number or a name
-Value = int | str | None  # None if the key does not exist
+Key = str
+Value = int | float | bool | str | bytes | None  # None if the key does not exist
 
 # {operation: the function that encodes its command}
 CHANGES = {"set": set_command, "add": add_command, "cas": cas_command, "delete": delete_command}
@@ -51,8 +52,18 @@ def store_of(data: bytes) -> KeyValueStore:
 
 
 def contents(store: KeyValueStore) -> dict[Key, Value]:
-    """Return {key: value} in order: numeric keys first, then named keys."""
-    return {key: store.values[key] for key in store.keys()}
+    """Return {key: value}, sorted by key."""
+    return dict(store.items())
+
+
+def is_same(one: Value, other: Value) -> bool:
+    """Return True if both have the same type and value. `==` does not tell 1 from 1.0 or True."""
+    return type(one) is type(other) and one == other
+
+
+def natural_order(key: Key) -> tuple:
+    """Return the sort key for showing keys to people: numbers first, and 9 before 10."""
+    return (0, int(key), key) if key.isdecimal() else (1, 0, key)
 
 
 # Commands.
@@ -68,31 +79,47 @@ def commands_of(kind, data):
         at += 1 + data[at]
 
 
-def parsed_command(command: bytes) -> tuple[str, Key, tuple] | None:
-    """Decode a command into (one of CHANGES, key, values); None if it is malformed."""
-    parts = parse(command)
-    if parts is None:
+def parsed_command(command: bytes) -> tuple[str, Key | None, tuple] | None:
+    """Decode a command; None if it is malformed.
+
+    Returns:
+        (one of CHANGES, key, values) if one of those encodes it, otherwise
+        ("update", None, (changes, expect)).
+    """
+    clauses = parse(command)
+    if clauses is None:
         return None
-    op, key, expected, value, _ = parts
-    if op == CAS:
-        return "cas", key, (expected, value)
+    changes = {key.decode(): decode_value(value) for op, key, value in clauses if op != EXPECT}
+    expect = {key.decode(): decode_value(value) for op, key, value in clauses if op == EXPECT}
+    if len(changes) != 1 or not expect.keys() <= changes.keys():
+        return "update", None, (changes, expect)
+    [(key, value)] = changes.items()
+    if expect:
+        return "cas", key, (expect[key], value)
     if value is None:
         return "delete", key, ()
-    return "add" if op == ADD else "set", key, (value,)
+    return "add" if clauses[0][0] == ADD else "set", key, (value,)
 
 
 def command_text(command: bytes) -> str:
     """Describe a command, or show it in hexadecimal if it is malformed."""
-    spelled = parsed_command(command)
-    if spelled is None:
+    clauses = parse(command)
+    if clauses is None:
         return "command " + bytes(command).hex()
-    what, key, values = spelled
-    if what == "add":
-        return "add %d to %s" % (*values, key_text(key))
-    text = "delete %s" % key_text(key)
-    if values and values[-1] is not None:
-        text = "set %s to %s" % (key_text(key), value_text(values[-1]))
-    return text + (" if it is %s" % value_text(values[0]) if what == "cas" else "")
+    is_one_key = len({key for _, key, _ in clauses}) == 1 and clauses[-1][0] == SET
+    changes, conditions = [], []
+    for op, encoded_key, encoded_value in clauses:
+        key, value = key_text(encoded_key.decode()), decode_value(encoded_value)
+        if op == EXPECT:
+            conditions.append("%s is %s" % ("it" if is_one_key else key, value_text(value)))
+        elif op == ADD:
+            changes.append("add %s to %s" % (value, key))
+        elif value is None:
+            changes.append("delete %s" % key)
+        else:
+            changes.append("set %s to %s" % (key, value_text(value)))
+    text = " and ".join(changes) or "change nothing"
+    return text + (" if " + " and ".join(conditions) if conditions else "")
 
 
 def entry_text(kind: int, data: bytes) -> str:
@@ -106,9 +133,8 @@ def entry_text(kind: int, data: bytes) -> str:
 
 def read_key(text: str) -> Key:
     """Parse a key typed by the user. Raises ValueError if it is invalid."""
-    key = int(text) if re.fullmatch("[0-9]+", text) else text
-    delete_command(key)
-    return key
+    encode_key(text)
+    return text
 
 
 def read_values(what: str, present: Value, *texts: str) -> list[Value]:
@@ -141,26 +167,33 @@ def _read(what, present, name, text):
         why = "%s must be an integer%s, not “%s”%s"
         reason, hint = "", ""
         if what != "add":
-            reason = ", like the current value (%d)" % present
+            reason = ", like the current value (%s)" % value_text(present)
             hint = ": for a string, delete the key first"
         raise ValueError(why % (name, reason, text, hint)) from None
 
 
 def value_text(value: Value) -> str:
-    """Format a value or a key's name for a message: 34, "on", nothing."""
+    """Format a value or a key's name for a message: 34, 21.5, true, "on", b'\\x01', nothing."""
     if value is None:
         return _NOTHING
+    if isinstance(value, bytes):
+        return repr(value)
     return printable(json.dumps(value, ensure_ascii=False))
+
+
+def to_json(value: bytes) -> dict[str, str]:
+    """Represent bytes, which JSON lacks, as {"bytes": hex}. For `json.dumps(default=...)`."""
+    return {"bytes": value.hex()}
 
 
 def key_text(key: Key) -> str:
     """Format a key for a message."""
-    return "key %d" % key if isinstance(key, int) else value_text(key)
+    return "key " + key if key.isdecimal() else value_text(key)
 
 
 def change_text(key: Key, before: Value, after: Value) -> str:
     """Describe how a key's value has changed."""
-    if before == after:
+    if is_same(before, after):
         return "the key had this value already"
     return "%s: %s → %s" % (key_text(key), value_text(before), value_text(after))
 

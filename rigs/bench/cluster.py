@@ -6,7 +6,8 @@ from math import cos, pi, sin
 
 from raftnow.firmware.radio.airtime import FAR
 from raftnow.firmware.storage import ring_storage
-from raftnow.firmware.store.kvstore import STRING_MAX_BYTES, set_command
+from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.rates import MBITS, airtime_us
@@ -129,7 +130,7 @@ class BenchCluster:
     def fill(self, strings):
         """Write this many strings of 128 bytes to the store."""
         for number in range(strings):
-            self.write(self.world.leader(), set_command("text %d" % number, "x" * STRING_MAX_BYTES))
+            self.write(self.world.leader(), set_command("text %d" % number, "x" * VALUE_MAX_BYTES))
 
     def write(self, node_id, command=None):
         """Propose `command` (by default any write) at a node until it is committed, and return the

@@ -170,7 +170,7 @@ class _Log:
         ]
         intact = [command for command in commands if command is not None]
         assert intact == commands, "a command in the log is damaged"
-        return [values[0] for what, where, values in intact if (what, where) == ("set", key)]
+        return [values[0] for what, where, values in intact if (what, where) == ("set", str(key))]
 
 
 def _active_gateway(link: Link, leader: int) -> int:

@@ -100,7 +100,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
             assert link.wait_leader(WAIT_S) == leader and broken != "board%d" % leader
             done = bench.run("flash", *words, names=[broken, *last], version=2)
             assert done.returncode == 0, done.stderr
-            assert link.run(lambda: (link.stores().get(4) or (0, [0] * 5))[1][2] == 34, WAIT_S)
+            assert link.run(lambda: (link.stores().get(4) or (0, {}))[1].get("2") == 34, WAIT_S)
             assert roles(link)[4] == LEARNER
             done = bench.run("update", *words, names=first, version=2)
             assert done.returncode == 0, done.stderr
@@ -109,7 +109,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
             assert re.search(
                 r"transferring leadership to node \d from node %d" % leader, done.stderr
             )
-            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
             assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
 
 
@@ -164,7 +164,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
                 assert board.run(integers + "print(n.get(nvs.GOOD_APP))").strip() == "0"
             assert flash.Flasher(file, FakeReporter()).run(connected_ports[2:3])
             assert ClusterConfig.load(file).boards[2].was_erased
-            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[1] == 7
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["1"] == 7
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
         done = CliRunner().invoke(cli.app, [*words, "--port", connected_ports[0].name])

@@ -29,7 +29,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             done = CliRunner().invoke(cli.app, ["measure", *words])
             assert done.exit_code == 0, done.output
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
-            assert reading.values[2] == 34, "the journal is unchanged"
+            assert reading.values["2"] == 34, "the journal is unchanged"
     (file,) = (tmp_path / measure.FOLDER).glob("measured-*.json")
     text = file.read_text()
     assert demo.cluster.secret.hex() not in text and demo.cluster.password not in text
@@ -59,7 +59,7 @@ def test_power_cut_during_a_measurement_preserves_the_journal():
             board.run("ring_storage.RingStorage._erase = None")  # skip the final erase
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
-        assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
+        assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
             assert "(" in board.run("print(flash_us(256))")

@@ -31,15 +31,19 @@ from tests.demo_cluster import DemoCluster
 from tests.portable.network import holding
 from tests.waiting import WAIT_S
 
-VALUES = {2: 34, "lamp": "on", "visitors": -3, "ä": "ö"}
+VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
+
+
+def test_restore_rewrites_an_equal_value_of_another_type():
+    assert [text for text, _ in backup.changes({"k": 1}, {"k": True})] == ['"k": 1 → true']
 
 
 def test_restore_into_a_full_store_deletes_old_keys_first():
     """There is no space for both, so old values must be deleted first."""
     store = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
-    for text, command in backup.changes(dict(store.values), VALUES):
+    for text, command in backup.changes(dict(store.items()), VALUES):
         assert store.apply(command) == COMMITTED, text
-    assert store.values == VALUES and backup.changes(VALUES, VALUES) == []
+    assert dict(store.items()) == VALUES and backup.changes(VALUES, VALUES) == []
 
 
 class FakeLink:
@@ -51,7 +55,7 @@ class FakeLink:
 
     @property
     def values(self):
-        return dict(self.store.values)
+        return dict(self.store.items())
 
     def change(self, node, data, timeout_s):
         if not self.commands:
@@ -73,7 +77,7 @@ def saved(path, values):
 
 def test_a_backup_is_read_back(tmp_path, reads):
     path = saved(tmp_path / "x", VALUES)
-    assert backup.load(path) == VALUES
+    assert repr(sorted(backup.load(path).items())) == repr(sorted(VALUES.items()))
     assert path.stat().st_mode & 0o777 == 0o600
     with pytest.raises(BoardError, match="already exists: choose another name"):
         saved(path, VALUES)
@@ -86,10 +90,12 @@ def test_damaged_backup_is_rejected(tmp_path, reads):
         whole[: len(whole) // 2],
         "[]",
         whole.replace(" 3", " %d" % (1 << 40)),
-        whole.replace(" 3", " 3.5"),
+        whole.replace(" 3", " NaN"),
+        whole.replace(" 3", " null"),
+        whole.replace(" 3", ' {"bytes": "x"}'),
         whole.replace("values", "other"),
         '{"values": [1, 2]}',
-        '{"values": {"70000": 1}}',
+        '{"values": {"": 1}}',
     ):
         path.write_text(broken)
         with pytest.raises(BoardError, match="is not a backup, or is damaged"):
@@ -97,11 +103,11 @@ def test_damaged_backup_is_rejected(tmp_path, reads):
     with pytest.raises(BoardError, match="cannot read"):
         backup.load(tmp_path / "none")
     path.write_text(whole.replace(" 3", " 4"), "utf-8-sig")
-    assert backup.load(path) == {0: 1, 1: 2, 2: 4}, "edited, as Notepad saves it"
+    assert backup.load(path) == {"0": 1, "1": 2, "2": 4}, "edited, as Notepad saves it"
 
 
 def test_interrupted_restore_resumes(reads):
-    wanted = dict.fromkeys(range(30), 1)
+    wanted = dict.fromkeys(map(str, range(30)), 1)
     node, output = FakeLink(dict.fromkeys(range(10, 40), 0), 11), []
     with pytest.raises(LinkError):
         backup.restore(node, wanted, lambda: output.append(1))
@@ -392,14 +398,14 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         old = Link.to(demo.cluster, overheard.append)
         with old, Link.to(cluster) as link:
             assert link.wait_leader(WAIT_S) == seed
-            backup.restore(link, VALUES | {2: 6}, lambda: None)
+            backup.restore(link, VALUES | {"2": 6}, lambda: None)
             for node in (1, 2, 3):
                 demo.boards.start(demo.board(node))
 
             def all_joined():
                 old.poll()
                 stores = link.stores()
-                return [stores.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {2: 6}] * 5
+                return [stores.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {"2": 6}] * 5
 
             assert link.run(all_joined, WAIT_S), link.stores()
             assert link.leader() == seed

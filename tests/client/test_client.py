@@ -9,7 +9,7 @@ from raftnow.firmware.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.membership.peers import echo, find_echo
 from raftnow.firmware.radio.airtime import FAR, airtime_us
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client import requests, store_text
+from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.reads import TURNS
 from raftnow.raft.auth import SecretRing, cluster_hash
@@ -375,7 +375,7 @@ def test_result_for_another_client_is_ignored(fields):
 
 @pytest.mark.parametrize(
     "node, key, value, word",
-    [(0, 0, 0, "node"), (224, 0, 0, "node"), (1, 70000, 0, "a key"), (1, 0, 1 << 31, "2147")],
+    [(0, 0, 0, "node"), (224, 0, 0, "node"), (1, 10**32, 0, "a key"), (1, 0, 1 << 31, "2147")],
 )
 def test_a_number_out_of_range_is_explained_and_not_sent(node, key, value, word):
     client = make_client()
@@ -437,7 +437,7 @@ def test_polls_use_only_their_share_of_the_airtime():
                 client.datagram(node.says(ACK, 1, applied_index=now_ms, digest=1), now_ms)
         poll = poll_in(client, now_ms)
         if poll is not None:
-            values = [1000] * 26
+            values = [1000] * 22
             status = nodes[poll.dst - 1].status(client.id, poll.request, values)
             client.datagram(status, now_ms + 3)
             used_us += airtime_us(34, FAR) + airtime_us(len(status) - 20, FAR)
@@ -546,7 +546,7 @@ def test_status_for_another_client_is_ignored():
     answer(client, node, [1, 2, 3])
     client.datagram(recorded, 10)
     client.datagram(node.status(client.id + 1, 1, [6, 6, 6]), 20)
-    assert client.stores() == {3: (7, {0: 1, 1: 2, 2: 3})}
+    assert client.stores() == {3: (7, {"0": 1, "1": 2, "2": 3})}
 
 
 def test_node_restart_discards_its_cached_store():
@@ -559,7 +559,7 @@ def test_node_restart_discards_its_cached_store():
 
 def test_store_is_reassembled_from_chunks():
     client, node = make_client(), FakeNode(3)
-    values = [1000 + i for i in range(70)]
+    values = [1000 + i for i in range(50)]
     client.datagram(node.says(ACK, 1, applied_index=1), 0)
     now_ms, offsets = 0, []
     while not client.stores() and now_ms < 3000:
@@ -570,23 +570,21 @@ def test_store_is_reassembled_from_chunks():
             chunk = node.status(client.id, poll.request, values, poll.offset, 150)
             client.datagram(chunk, now_ms)
     assert offsets == [0, 150, 300]
-    assert client.stores() == {3: (7, dict(enumerate(values)))}
+    assert client.stores() == {3: (7, dict(holding(values).items()))}
     snapshots = [h.store for h in client.received() if h.store]
-    assert [store_text.store_of(snapshot_data).values for snapshot_data in snapshots] == [
-        dict(enumerate(values))
-    ]
+    assert snapshots == [holding(values).snapshot()]
 
 
 def test_chunks_of_two_applied_indexes_are_never_joined():
     client, node = make_client(), FakeNode(3)
-    old, new = [1000] * 40, [2000] * 40
+    old, new = [1000] * 25, [2000] * 25
     request = client.read(3, 0, STALE).request
     client.datagram(node.status(client.id, request, old, 0, 120), 0)
     client.datagram(node.status(client.id, request, new, 120, 120, applied_index=8), 0)
     assert client.stores() == {}
     for offset in (0, 120):
         client.datagram(node.status(client.id, request, new, offset, 120, applied_index=8), 0)
-    assert client.stores() == {3: (8, dict(enumerate(new)))}
+    assert client.stores() == {3: (8, dict(holding(new).items()))}
 
 
 def test_a_store_with_a_wrong_digest_is_rejected():

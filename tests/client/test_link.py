@@ -26,8 +26,8 @@ def test_write_commits_and_reaches_all_stores(cluster):
     with cluster.link() as link:
         assert link.wait_leader(5) == 1
         command = link.set(4, 2, 34, 5)
-        assert command.state == requests.DONE and command.log_index == 3
-        same = [(3, {0: 0, 1: 0, 2: 34, 3: 0, 4: 0})] * 5
+        assert command.state == requests.DONE and command.log_index == 5
+        same = [(5, {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0})] * 5
         assert link.run(lambda: list(link.stores().values()) == same, 5)
 
 
@@ -42,7 +42,7 @@ def test_write_and_read_succeed_over_a_slow_network(cluster):
     cluster.network.delay_ms = 250
     with cluster.link() as link:
         assert link.set(None, 2, 34, 10).state == requests.DONE
-        assert link.read(1, 5).values[2] == 34
+        assert link.read(1, 5).values["2"] == 34
 
 
 def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
@@ -84,7 +84,7 @@ def test_write_fails_over_when_the_leader_dies(cluster, is_first):
         command = link.ask("add", None, 2, (34,), 10)
         took_ms = link.now_ms() - began_ms
         assert command.state == requests.DONE and took_ms < 1000, (command.text, took_ms)
-        assert link.read(2, 5).values[2] == 34
+        assert link.read(2, 5).values["2"] == 34
 
 
 def test_failed_compare_and_set_is_rejected(cluster):

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnow.firmware.store.kvstore import add_command, check_key, set_command
+from raftnow.firmware.store.kvstore import add_command, set_command, update_command
 from raftnow.host_ui.client.store_text import (
     CHANGES,
     change_text,
@@ -25,10 +25,10 @@ TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=8
 @given(st.one_of(st.integers(0, 65535), TEXTS))
 def test_a_key_can_be_typed_as_it_is_shown(key):
     try:
-        check_key(key)
+        set_command(key, 0)
     except ValueError:
-        return  # digits are parsed as a number, not a name
-    assert read_key(str(key)) == key
+        return  # too long
+    assert read_key(str(key)) == str(key)
 
 
 @pytest.mark.parametrize(
@@ -69,21 +69,30 @@ def test_add_needs_an_integer_and_cas_uses_the_current_type():
     assert read_values("delete", 1) == []
 
 
+def test_an_update_is_parsed_and_formatted():
+    changes, expect = {"a": 1, "b": None}, {"b": 2, "c": None}
+    command = update_command(changes, expect)
+    assert parsed_command(command) == ("update", None, (changes, expect))
+    assert command_text(command) == 'set "a" to 1 and delete "b" if "b" is 2 and "c" is nothing'
+
+
 def test_invalid_key_is_explained():
-    for text in ("70000", "", "k" * 33):
-        with pytest.raises(ValueError, match="a key is an integer of 0 to 65535, or a string"):
+    for text in ("", "k" * 33):
+        with pytest.raises(ValueError, match="a key must have 1 to 32 bytes"):
             read_key(text)
 
 
 @pytest.mark.parametrize(
     "what,key,values,text",
     [
-        ("set", 2, (34,), "set key 2 to 34"),
+        ("set", "2", (34,), "set key 2 to 34"),
         ("set", "lamp", ("on",), 'set "lamp" to "on"'),
-        ("add", 2, (-4,), "add -4 to key 2"),
-        ("cas", 2, (34, 7), "set key 2 to 7 if it is 34"),
+        ("add", "2", (-4,), "add -4 to key 2"),
+        ("cas", "2", (34, 7), "set key 2 to 7 if it is 34"),
         ("cas", "lamp", (None, 1), 'set "lamp" to 1 if it is nothing'),
         ("cas", "lamp", (1, None), 'delete "lamp" if it is 1'),
+        ("cas", "t", (True, 21.1), 'set "t" to 21.1 if it is true'),
+        ("set", "raw", (b"\x1b",), r"""set "raw" to b'\x1b'"""),
         ("delete", "lamp", (), 'delete "lamp"'),
     ],
 )

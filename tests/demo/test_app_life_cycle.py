@@ -7,6 +7,7 @@ import pytest
 from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
 from raftnow.tools.boards.apps import pack
@@ -101,7 +102,7 @@ def test_a_finally_block_can_still_write_but_gets_no_callbacks():
     source = """
 import asyncio
 async def main(cluster):
-    cluster.on_change(lambda key, value: key == cluster.me and print("changed"))
+    cluster.on_change(lambda key, value: key == str(cluster.me) and print("changed"))
     try:
         await asyncio.sleep(1000)
     finally:
@@ -211,11 +212,12 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
 
 def test_voters_stay_awake_with_the_sleeper_example_and_log_why():
     world, output = runs((EXAMPLES / "sleeper.py").read_text(), 3)
+    world.propose(world.leader(), set_command(0, 21))
     world.join(LEARNER)
     world.run(5000)
     assert [node.id for node in world.alive()] == [1, 2, 3] and boots(world)[:3] == [1, 1, 1]
     assert sorted(node_id for node_id, text in output if "is a voter" in text) == [1, 2, 3]
-    assert (LEARNER, "set-point 0") in output
+    assert (LEARNER, "set-point 21") in output
 
 
 def test_a_learner_sleeps_and_keeps_its_rtc_memory():

@@ -195,7 +195,7 @@ def test_watch_can_record(tmp_path):
         watch_lines(cluster.cluster, 1.5, out, path)
     history = load_history(path)
     assert history.model.leader() == 1 and len(history.model.nodes) == 5
-    assert all(node.store == dict.fromkeys(range(5), 0) for node in history.model.nodes.values())
+    assert all(node.store == dict.fromkeys("01234", 0) for node in history.model.nodes.values())
     printed = [line.split(maxsplit=3)[-1] for line in out.getvalue().splitlines()]
     assert len(printed) == len(history.events) > 5
     for text, event in zip(printed, history.events, strict=True):

@@ -49,7 +49,7 @@ def holding(values, store=None):
     """
     store = store or KeyValueStore()
     values = values if isinstance(values, dict) else dict(enumerate(values))
-    for key in store.keys():
+    for key, _ in store.items():
         store.apply(delete_command(key))
     for key in values:
         store.apply(set_command(key, values[key]))

@@ -28,5 +28,5 @@ while not LONG_MS < time.ticks_ms() < first:
         writes += 1
     time.sleep_ms(5)
 assert [network[node_id].term for node_id in (1, 2, 3)] == [1, 1, 1]
-assert [network[node_id].state_machine.values[0] for node_id in (1, 2, 3)] == [writes - 1] * 3
+assert [network[node_id].state_machine.get(0) for node_id in (1, 2, 3)] == [writes - 1] * 3
 print("%d ms, %d writes, 1 leader" % (time.ticks_diff(time.ticks_ms(), first), writes))

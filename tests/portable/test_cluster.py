@@ -106,10 +106,9 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
     nodes = Nodes()
     for coroutine, text in (
         (nodes[1].set(2, 1 << 31), "32 bits"),
-        (nodes[1].set("2", 1), "not only digits"),
-        (nodes[1].set("lamp", b"on"), "an integer or a string"),
-        (nodes[1].get(-1), "a key is an integer of 0 to 65535"),
-        (nodes[1].get("", STALE), "a string of 1 to 32 bytes"),
+        (nodes[1].set("lamp", float("nan")), "finite"),
+        (nodes[1].get("k" * 33), "1 to 32 bytes"),
+        (nodes[1].get("", STALE), "1 to 32 bytes"),
     ):
         assert text in str(raises(ValueError, nodes.do, coroutine)), text
 
@@ -134,7 +133,7 @@ def test_callbacks_get_changes_and_new_leaders():
         )
     nodes.do(nodes[2].set(3, 7))
     nodes.do(nodes[2].set(3, 7))
-    assert sorted(changes) == [(1, 3, 7), (2, 3, 7), (3, 3, 7)]
+    assert sorted(changes) == [(1, "3", 7), (2, "3", 7), (3, "3", 7)]
     leaders = []
     watcher = nodes.follower()
     nodes[watcher].on_leader(leaders.append)
@@ -225,4 +224,4 @@ def test_after_a_snapshot_only_changed_keys_are_reported():
     nodes[1].on_change(lambda key, value: changes.append((key, value)))
     state_machine.restore(holding([1, 9, 3, 4]).snapshot())
     nodes[1].run_callbacks()
-    assert sorted(changes) == [(1, 9), (3, 4)]
+    assert sorted(changes) == [("1", 9), ("3", 4)]

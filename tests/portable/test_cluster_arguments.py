@@ -87,7 +87,7 @@ def test_get_rejects_everything_but_a_read_level():
             rejection(nodes, node_id, "get", "title", odd)
         ), odd
     for level in (STALE, LINEARIZABLE, LEASE):
-        assert finish(nodes, nodes[node_id].get(0, level)) == 0
+        assert finish(nodes, nodes[node_id].get(0, level)) is None
 
 
 def test_propose_rejects_bad_arguments_before_anything_is_sent():
@@ -97,7 +97,7 @@ def test_propose_rejects_bad_arguments_before_anything_is_sent():
     for odd in ("set", 5, [1, 2], None):
         assert isinstance(rejection(nodes, node_id, "propose", odd), TypeError), odd
     assert isinstance(rejection(nodes, node_id, "propose", bytes(COMMAND_MAX + 1)), ValueError)
-    assert isinstance(rejection(nodes, node_id, "propose", command, -1), ValueError)
+    assert isinstance(rejection(nodes, node_id, "propose", command, ""), ValueError)
     assert finish(nodes, nodes[node_id].get("key")) is None
     assert finish(nodes, nodes[node_id].propose(bytearray(command), "key")).value == 1
 

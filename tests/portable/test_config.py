@@ -27,7 +27,7 @@ def test_a_node_has_defaults():
         (2, 1, VOTER, 0),
         (3, 1, VOTER, 0),
     )
-    assert config.new_state_machine().get(4) == 0
+    assert config.new_state_machine().snapshot() == b""
     assert config.secret == b"0" * 16
     assert config.settings.election_min_ms == 150 and config.settings.election_max_ms == 300
 

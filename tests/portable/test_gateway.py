@@ -91,7 +91,7 @@ class GatewayTestbed(Testbed):
 def test_follower_becomes_the_active_gateway():
     testbed = GatewayTestbed()
     assert testbed.gateway_id() not in (0, testbed.leader().number)
-    testbed.until(lambda: testbed.retained("store/4") == "0")
+    testbed.until(lambda: testbed.retained("store/lamp"))
     assert testbed.retained("online") == "online"
     assert testbed.retained("leader") == str(testbed.leader().number)
     assert testbed.retained("store/lamp") == "0", "a switch whose key was never set"
@@ -106,7 +106,7 @@ def test_qos_0_write_is_applied():
     testbed = GatewayTestbed()
     testbed.broker.publish_to_client("raftnow/demo/store/1/set", "7")
     testbed.until(lambda: testbed.retained("store/1") == "7")
-    assert testbed.leader().driver.state_machine.values[1] == 7
+    assert testbed.leader().driver.state_machine.get(1) == 7
 
 
 def test_gateway_failover_loses_no_write():
@@ -236,6 +236,8 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
 
 def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
+    testbed.request_write(2, "0")
+    testbed.until(lambda: testbed.retained("store/2") == "0")
     testbed.broker.kept["raftnow/demo/store/old"] = "3"
     testbed.broker.kept["raftnow/demo/store/2"] = "on"
     testbed.broker.kept["raftnow/demo/node/9"] = "{}"
@@ -314,12 +316,12 @@ def test_everything_is_republished_when_home_assistant_starts():
 def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
     answers = []
-    for key, text in (("1", "22.5"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
+    for key, text in (("1", "0"), ("1", "22.5"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
-    testbed.until(lambda: len([1 for topic, _ in testbed.broker.said if "result" in topic]) >= 5)
+    testbed.until(lambda: len([1 for topic, _ in testbed.broker.said if "result" in topic]) >= 6)
     answers = [text for topic, text in testbed.broker.said if topic == "raftnow/demo/result"]
-    assert "1 to 22.5: it must be an integer" in answers[0]
-    assert not testbed[testbed.gateway_id()].driver.state_machine.values[1]
+    assert "1 to 22.5: it must be an integer" in answers[1]
+    assert not testbed[testbed.gateway_id()].driver.state_machine.get(1)
 
 
 def test_a_value_keeps_its_type():
@@ -330,7 +332,7 @@ def test_a_value_keeps_its_type():
 
 
 def test_keys_round_trip_through_topics():
-    for key in (0, 77, "lamp", "a b", "50 %/+#", "ü"):
+    for key in ("0", "77", "007", "lamp", "a b", "50 %/+#", "ü"):
         assert key_of(level(key)) == key
     assert identifier("a b/ü") == "a_20_b_2f__fc_"
 

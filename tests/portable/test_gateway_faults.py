@@ -23,12 +23,18 @@ class RandomDraws:
         return self._state % limit
 
 
-def record_changes(testbed: GatewayTestbed, key: int) -> list:
-    """Return a list that collects each new value of `key` on the current leader."""
+def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
+    """Return a list that collects each new value of `key` on node `number`, or on the leader."""
     values = []
-    testbed.leader().driver.state_machine.changed = lambda name, value: (
-        name == key and values.append(value)
-    )
+    store = (testbed[number] if number else testbed.leader()).driver.state_machine
+    add = store.change_log.add
+
+    def record(changed: bytes) -> None:
+        add(changed)
+        if changed.decode() == str(key):
+            values.append(store.get(key))
+
+    store.change_log.add = record
     return values
 
 
@@ -112,11 +118,7 @@ def run_with_random_faults(seed: int) -> int:
     draws = RandomDraws(seed)
     testbed = GatewayTestbed(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
     broker = testbed.broker
-    applied = {number: [0] for number in testbed.nodes}
-    for number, values in applied.items():
-        testbed[number].driver.state_machine.changed = lambda key, value, to=values: to.append(
-            value
-        )
+    applied = {number: record_changes(testbed, 1, number) for number in testbed.nodes}
     sent = failovers = 0
     gateway = testbed.gateway_id()
     for _ in range(12):
@@ -147,7 +149,8 @@ def run_with_random_faults(seed: int) -> int:
     testbed.until(lambda: testbed.retained("store/1") == str(sent + 1), 90_000)
     testbed.run(3000)
     for values in applied.values():
-        assert values == sorted(values) and values[-1] == sent + 1, (seed, values)
+        assert values == sorted(values), (seed, values)
+    assert all([node.values == {"1": sent + 1} for node in testbed.on()]), seed
     return failovers
 
 
@@ -316,7 +319,7 @@ def test_messages_on_unexpected_topics_are_ignored():
     testbed = check_bounded(
         lambda testbed, to, n: testbed.broker.want(topics[n], "5"), 20 * len(topics)
     )
-    assert testbed.leader().values[1] == 0 and testbed.broker.unacknowledged() == 0
+    assert "1" not in testbed.leader().values and testbed.broker.unacknowledged() == 0
     assert testbed.retained("leader") == str(testbed.leader().number)
 
 

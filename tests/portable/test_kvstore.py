@@ -1,14 +1,15 @@
 """The store: every operation, every rejection, and the same bytes on both interpreters."""
 
+from struct import pack, unpack
+
+from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import (
-    BYTES_MAX,
-    KEY_MAX_BYTES,
-    STRING_MAX_BYTES,
     KeyValueStore,
     add_command,
     cas_command,
     delete_command,
     set_command,
+    update_command,
 )
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_AN_INTEGER, OVERFLOW
 from raftnow.raft.wire import COMMAND_MAX
@@ -35,38 +36,153 @@ NOT_UTF8 = (
 )
 
 
-def test_new_store_has_five_keys():
+def test_new_store_is_empty():
     store = KeyValueStore()
-    assert store.values == {0: 0, 1: 0, 2: 0, 3: 0, 4: 0} and store.keys() == [0, 1, 2, 3, 4]
-    assert store.get(5) is None is store.get("lamp")
+    assert list(store.items()) == [] and store.get(0) is None and store.next_key() is None
 
 
-def test_integer_and_string_keys_hold_integers_and_strings():
-    for key in (0, 4, 5, 0xFFFF, "lamp", "a", "2b", "größe", "k" * KEY_MAX_BYTES):
-        for value in (0, -1, LOWEST, HIGHEST, 1 << 30, "", "on", "34", "für 10 €", "\U0001f4a1"):
-            store = KeyValueStore()
-            assert store.apply(set_command(key, "before")) == COMMITTED
+def test_every_type_of_value_is_read_back_unchanged():
+    values = [0, 100, 101, -1, LOWEST, HIGHEST, 1 << 30, True, False]
+    values += [0.0, -0.0, 1.0, 21.1, -1e-40, 3.4028235e38, 1e10]
+    values += ["", "on", "34", "für 10 €", "\U0001f4a1", b"", b"\xff\x00", bytes(VALUE_MAX_BYTES)]
+    for key in (0, -1, "007", "lamp", "a\0", "größe", "k" * KEY_MAX_BYTES):
+        for value in values:
+            store = holding({key: "before"})
             assert store.apply(set_command(key, value)) == COMMITTED
-            assert store.get(key) == value and type(store.get(key)) is type(value)
             copy = KeyValueStore()
             copy.restore(store.snapshot())
-            assert copy.values == store.values and copy.digest() == store.digest()
-    assert holding({"b": 1, 10: 2, "a": 3, 9: 4, "ab": 5}).keys() == [9, 10, "a", "ab", "b"]
+            assert repr(store.get(key)) == repr(value)
+            assert repr(list(copy.items())) == repr([(str(key), value)])
 
 
-def test_every_change_invokes_the_callback():
-    store = KeyValueStore()
-    changes = []
-    store.changed = lambda key, value: changes.append((key, value))
-    for command in (set_command("lamp", "on"), set_command("lamp", "on"), add_command(2, 2)):
-        store.apply(command)
-    snapshot_data = store.snapshot()
-    for command in (delete_command("lamp"), delete_command("lamp"), set_command("door", 1)):
-        store.apply(command)
-    assert changes == [("lamp", "on"), (2, 2), ("lamp", None), ("door", 1)]
-    changes.clear()
-    store.restore(snapshot_data)
-    assert sorted(changes) == [("door", None), ("lamp", "on")]
+def test_an_integer_key_is_its_decimal_string():
+    store = holding({"b": 1, 10: 2, "a": 3, "9": 4, "ab": 5})
+    assert [key for key, _ in store.items()] == ["10", "9", "a", "ab", "b"]
+    assert store.get("10") == 2 and store.get(9) == 4
+
+
+def test_numbers_are_compared_exactly_after_floats_are_rounded():
+    for present, expected, code in (
+        (1, 1.0, COMMITTED),
+        (1.0, True, COMMITTED),
+        (False, -0.0, COMMITTED),
+        (-3.0, -3, COMMITTED),
+        (21.1, 21.1000001, COMMITTED),
+        (1 << 30, 1073741800.0, COMMITTED),
+        (LOWEST, -2147483648.0, COMMITTED),
+        (16777217, 16777216.0, MISMATCH),  # equal for `==` on a chip
+        (HIGHEST, 2147483648.0, MISMATCH),
+        (1, 1.5, MISMATCH),
+        (0, -1e-30, MISMATCH),
+        (0, None, MISMATCH),
+        ("a", b"a", MISMATCH),
+    ):
+        assert holding({"k": present}).apply(cas_command("k", expected, 7)) == code, expected
+
+
+def test_items_are_those_at_the_time_of_the_call():
+    store = holding({"t": 0, "t/1": 1, "t/\U0010ffff": 2, "t0": 3})
+    items = store.items("t/")
+    store.apply(update_command({"t/1": None, "t/2": 9}))
+    assert list(items) == [("t/1", 1), ("t/\U0010ffff", 2)]
+
+
+def test_a_busy_key_does_not_displace_other_changes():
+    store = holding({"gone": 1, "same": 1})
+    revision = store.revision
+    store.apply(update_command({"gone": None, "same": 1}))
+    for _ in range(100):
+        store.apply(add_command("busy", 1))
+    assert store.changed_since(revision) == ["gone", "busy"]
+    assert store.changed_since(store.revision) == [] and store.changed_since(0) is None
+
+
+class Dice:
+    """Random choices that are the same on both interpreters."""
+
+    def __init__(self, seed):
+        self._state = seed
+
+    def below(self, n):
+        self._state = (self._state * 1103515245 + 12345) & 0x7FFFFFFF
+        return (self._state >> 8) % n
+
+    def choice(self, options):
+        return options[self.below(len(options))]
+
+
+def model_apply(model, bytes_max, changes, expect):
+    """Apply an update to the dict `model`, and return the result code."""
+    if any([model.get(key) != expect[key] for key in expect]):
+        return MISMATCH
+    after = dict(model)
+    after.update(changes)
+    after = {key: value for key, value in after.items() if value is not None}
+    size = sum([len(set_command(key, value)) - 1 for key, value in after.items()])
+    if size > bytes_max or len(after) > bytes_max // 9:
+        return FULL
+    model.clear()
+    model.update(after)
+    return COMMITTED
+
+
+def random_write(dice, keys, model, bytes_max):
+    """Apply a random write to `model`. Return its command and result code."""
+    values = (None, None, 0, 1, 1.0, True, 2.5, 300, HIGHEST, "", "é" * 9, b"\xff" * 12)
+    key = dice.choice(keys)
+    if dice.below(5) == 0:
+        delta, present = dice.choice((1, -1, 200)), model.get(key, 0)
+        if type(present) is not int:
+            return add_command(key, delta), NOT_AN_INTEGER
+        if present + delta > HIGHEST:
+            return add_command(key, delta), OVERFLOW
+        return add_command(key, delta), model_apply(model, bytes_max, {key: present + delta}, {})
+    changes = {dice.choice(keys): dice.choice(values) for _ in range(dice.below(3))}
+    changes[key] = dice.choice(values)
+    expect = {}
+    for _ in range(dice.below(3)):
+        key = dice.choice((key, dice.choice(keys)))
+        expect[key] = dice.choice((model.get(key), model.get(key), dice.choice(values)))
+    return update_command(changes, expect), model_apply(model, bytes_max, changes, expect)
+
+
+def test_random_commands_agree_with_a_dict():
+    codes, complete = set(), set()
+    for bytes_max, key_count in ((60, 12), (150, 20), (700, 90)):
+        dice, store, model = Dice(bytes_max), KeyValueStore(bytes_max), {}
+        keys = [dice.choice(("", "a", "a/", "é", "a/long/name")) + str(n) for n in range(key_count)]
+        readers = [[rate, store.revision, {}] for rate in (2, 10, 80)]
+        for _ in range(500):
+            command, code = random_write(dice, keys, model, bytes_max)
+            assert store.apply(command) == code, command
+            codes.add(code)
+            if dice.below(150) == 0:
+                store.restore(store.snapshot())
+            key = dice.choice(keys)
+            prefix = key[: dice.below(3)]
+            wanted = [(one, model[one]) for one in sorted(model) if one.startswith(prefix)]
+            assert repr(list(store.items(prefix))) == repr(wanted)
+            later = [one for one, _ in wanted if one > key]
+            assert store.next_key(key, prefix) == (later[0] if later else None)
+            for reader in readers:
+                rate, revision, copy = reader
+                if dice.below(rate) == 0:
+                    changed, reader[1] = store.changed_since(revision), store.revision
+                    complete.add(changed is not None)
+                    for one in keys if changed is None else changed:
+                        copy[one] = store.get(one)
+                    assert all([repr(copy.get(one)) == repr(model.get(one)) for one in keys])
+        assert store.snapshot() == holding(model, KeyValueStore(bytes_max)).snapshot()
+    assert codes == {COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL}
+    assert complete == {True, False}
+
+
+def test_a_float_that_was_read_is_written_with_the_same_bits():
+    dice = Dice(1)
+    for _ in range(300):
+        bits = pack("<HH", dice.below(0x10000), dice.below(0x7F80))
+        store = holding({"k": unpack("<f", bits)[0]})
+        assert set_command("k", store.get("k"))[-4:] == bits
 
 
 def test_add_counts_from_0_and_never_leaves_32_bits():
@@ -74,6 +190,8 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
     assert store.apply(add_command("n", 5)) == store.apply(add_command("n", -8)) == COMMITTED
     assert store.get("n") == -3
     assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER and store.get("text") == "7"
+    for value in (True, 1.0, b"1"):
+        assert holding([value]).apply(add_command(0, 1)) == NOT_AN_INTEGER
     for edge, step in ((HIGHEST, 1), (LOWEST, -1)):
         store = holding([edge - step])
         assert store.apply(add_command(0, step)) == COMMITTED and store.get(0) == edge
@@ -89,35 +207,43 @@ def test_cas_succeeds_only_on_the_expected_value():
     assert store.get("owner") == 3
     assert store.apply(cas_command("owner", 3, "nobody")) == COMMITTED
     assert store.apply(cas_command("owner", "nobody", None)) == COMMITTED
-    assert store.values == {} and store.apply(cas_command("owner", None, 5)) == COMMITTED
+    assert store.snapshot() == b"" and store.apply(cas_command("owner", None, 5)) == COMMITTED
 
 
 def test_invalid_key_or_value_raises_a_descriptive_error():
-    wrong = (-1, 0x10000, None, b"lamp", True, "", "k" * (KEY_MAX_BYTES + 1), "é" * 17, "2", "007")
-    for build in (set_command, add_command, lambda key, value: cas_command(key, None, value)):
-        for key in wrong:
-            assert "a key is" in str(raises(ValueError, build, key, 1)), key
+    for build in (set_command, add_command, lambda key, value: update_command({key: value})):
+        for key in (None, b"lamp", True, 1.0):
+            assert "a key must be" in str(raises(TypeError, build, key, 1)), key
+        for key in ("", "k" * (KEY_MAX_BYTES + 1), "é" * 17, 10**32):
+            assert "1 to 32 bytes" in str(raises(ValueError, build, key, 1)), key
         for value in (HIGHEST + 1, LOWEST - 1):
             assert "32 bits" in str(raises(ValueError, build, "k", value))
-        for value in (True, [1], b"on"):
-            assert "integer" in str(raises(ValueError, build, "k", value))
-    for value in ("v" * (STRING_MAX_BYTES + 1), "é" * 65):
+    for value in ("v" * (VALUE_MAX_BYTES + 1), "é" * 65, bytes(VALUE_MAX_BYTES + 1)):
         assert "128" in str(raises(ValueError, set_command, "k", value))
-    assert "delete" in str(raises(ValueError, set_command, "k", None))
-    raises(ValueError, add_command, "k", "1")
+    for value in (float("nan"), float("inf"), -3.5e38):
+        assert "finite" in str(raises(ValueError, set_command, "k", value))
+    for value, hint in ((None, "delete"), ([1], "json"), ({}, "json"), (bytearray(1), "bytes()")):
+        assert hint in str(raises(TypeError, set_command, "k", value))
+    for delta in ("1", 1.0, True):
+        raises(TypeError, add_command, "k", delta)
     raises(ValueError, delete_command, "")
-    raises(ValueError, KeyValueStore().get, "7")
+    raises(ValueError, KeyValueStore().get, "")
+    raises(TypeError, KeyValueStore().items, 1)
+    raises(TypeError, update_command, [("k", 1)])
+    raises(ValueError, update_command, {}, {})
+    assert "twice" in str(raises(ValueError, update_command, {1: 1, "1": 2}))
     half = chr(0xD800)
     assert "utf-8" in str(raises(ValueError, set_command, half, 1)).lower()
     assert "utf-8" in str(raises(ValueError, set_command, "k", half)).lower()
 
 
 def test_the_longest_command_fits_into_every_frame():
-    name, text = "k" * KEY_MAX_BYTES, "v" * STRING_MAX_BYTES
+    name, text = "k" * KEY_MAX_BYTES, "v" * VALUE_MAX_BYTES
     assert len(set_command(name, text)) <= len(cas_command(name, 1, text)) <= COMMAND_MAX
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
-    # The longest cas of two strings, minus the opcode, the key "k", and two length bytes.
-    space = COMMAND_MAX - 3 - 2
+    # The longest cas of two strings, minus two operations, the key "k", and four length bytes.
+    assert cas_command(name, 1, text) == update_command({name: text}, {name: 1})
+    space = COMMAND_MAX - 2 - 1 - 4
     assert len(cas_command("k", "e" * (space - 60), "v" * 60)) == COMMAND_MAX
     raises(ValueError, cas_command, "k", "e" * (space - 60), "v" * 61)
 
@@ -130,7 +256,8 @@ def test_a_bad_command_changes_nothing():
         set_command(2, 2),
         delete_command("k"),
         add_command("k", 1),
-        cas_command("k", 1, "on"),
+        set_command("k", 0.5),
+        set_command("k", b"on"),
     )
     for command in good:
         assert store.check(command) == COMMITTED
@@ -140,11 +267,17 @@ def test_a_bad_command_changes_nothing():
         assert store.apply(b"\x04" + command[1:]) == BAD_COMMAND
     bad = [
         b"\x01\xff\x011",  # no key
-        b"\x01\xfe\xff\xff\xff\xff\x011",  # key -1, which would prevent any restart
-        b"\x01\xfe\x00\x00\x01\x00\x011",  # key 65536
-        b"\x01\x0212\x011",  # a string key of only digits
-        b"\x01\x00\x011",  # an empty string key
-        b"\x01\x01k\xfe\x7c\x00\x00\x00",  # a small integer in the long encoding
+        b"\x01\x00\x011",  # an empty key
+        b"\x01\x01k\xfe\x64\x00\x00\x00",  # a small integer in the long encoding
+        b"\x01\x01k\xe6",  # a reserved tag
+        b"\x01\x01k\xfc\x00\x00\x80\x7f",  # infinity
+        b"\x01\x01k\xfd\x81" + bytes(129),
+        set_command("k", 1) + set_command("k", 2),
+        set_command("k", 1) + set_command("a", 2),
+        set_command("k", 1) + b"\x01\x00\x82",  # only an expectation lends its key
+        cas_command("k", 1, 2) + b"\x01\x00\x82",
+        set_command("a", 1) + add_command("k", 2),
+        add_command("a", 1) + set_command("k", 2),
         b"\x02\x01k\xff",  # add without an operand
         b"\x02\x01k\x011",  # add with a string operand
     ]
@@ -156,11 +289,11 @@ def test_a_bad_command_changes_nothing():
     assert store.snapshot() == before
 
 
-def test_store_fits_500_integer_keys_or_264_string_keys():
-    for keys in (range(500), ["name %06d" % n for n in range(264)]):
+def test_store_fits_500_integer_keys_or_281_keys_of_ten_letters():
+    for keys in (range(500), ["name %05d" % n for n in range(281)]):
         store = holding({key: HIGHEST for key in keys})
         before = store.snapshot()
-        assert BYTES_MAX - 17 < len(before) <= BYTES_MAX
+        assert len(list(store.items())) == len(keys)
         more = "another key"
         for command in (set_command(more, ""), add_command(more, 1), cas_command(more, None, 1)):
             assert store.check(command) == COMMITTED
@@ -185,8 +318,8 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
     assert holding({}).digest() == 0 and holding({}).snapshot() == b""
     # Fixed values, so that both interpreters must agree.
     store = holding({"é": "on", 258: -2})
-    assert store.snapshot() == b"\xfe\x02\x01\x00\x00\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
-    assert store.digest() == 126321011
+    assert store.snapshot() == b"\x03258\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"
+    assert store.digest() == 882036042
 
 
 def test_a_bad_snapshot_changes_nothing():
@@ -203,9 +336,10 @@ def test_a_bad_snapshot_changes_nothing():
         bad.append(bytes([len(wrong)]) + wrong + b"\x00")
     for snapshot_data in bad:
         raises(ValueError, store.restore, snapshot_data)
-    small = KeyValueStore(len(good) - 1)
-    assert "space" in str(raises(ValueError, small.restore, good))
-    assert store.values == {"k": 1} and small.get("a") is None
-    small = KeyValueStore(len(good))
-    small.restore(good)
+    assert list(store.items()) == [("k", 1)]
+    long = holding({"a": "v" * 20}).snapshot()
+    for data in (good, long):  # too many keys, too many bytes
+        assert "space" in str(raises(ValueError, KeyValueStore(len(long) - 1).restore, data))
+    small = KeyValueStore(len(long))
+    small.restore(long)
     assert small.apply(set_command("x", "")) == FULL, "the limit counts from what was restored"

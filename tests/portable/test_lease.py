@@ -283,7 +283,7 @@ def read(network, node_id, level=LEASE):
     answered = []
 
     def done(code):
-        answered.append((code, network[node_id].state_machine.values[0]))
+        answered.append((code, network[node_id].state_machine.get(0)))
 
     network.members[node_id].reads.begin(done, level)
     return answered

@@ -57,7 +57,7 @@ def test_any_node_accepts_proposals():
         network.settle()
         network.replicate(1)
         assert answers == [(COMMITTED,) + last_of(network, 1)]
-        assert network[3].state_machine.values[2] == 30 + node_id
+        assert network[3].state_machine.get(2) == 30 + node_id
 
 
 def test_fence_affects_only_its_own_command():
@@ -69,7 +69,7 @@ def test_fence_affects_only_its_own_command():
         network.run_heartbeats(1, 20)
         expected = [FENCED if fence == fails else COMMITTED for fence in fences]
         assert [one[0][0] for one in answers] == expected
-        assert network[2].state_machine.values[node_id] == 3
+        assert network[2].state_machine.get(node_id) == 3
 
 
 def test_fence_counts_towards_the_size_of_a_command():
@@ -101,7 +101,7 @@ def test_command_is_numbered_only_once_its_session_is_applied():
     assert kinds[1:] == [OPEN_SESSION] and network[1].commit_index == 1
     network.replicate(1)
     network.replicate(1)
-    assert answers == [(COMMITTED, 3, 1)] and network[3].state_machine.values[2] == 34
+    assert answers == [(COMMITTED, 3, 1)] and network[3].state_machine.get(2) == 34
 
 
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
@@ -122,7 +122,7 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
         network.cut = set()
         network.run_heartbeats(2, 12)
         assert [a[0] for a in answers] == [COMMITTED]
-        assert [network[node_id].state_machine.values[0] for node_id in network.voters] == [
+        assert [network[node_id].state_machine.get(0) for node_id in network.voters] == [
             1 + is_busy
         ] * 3
 
@@ -142,7 +142,7 @@ def test_command_never_uses_the_session_of_another_node():
     network.isolate(2)
     network.elect(1)
     network.run_heartbeats(1, 6)
-    assert [a[0] for a in answers] == [COMMITTED] and network[3].state_machine.values[0] == 1
+    assert [a[0] for a in answers] == [COMMITTED] and network[3].state_machine.get(0) == 1
 
 
 def test_proposal_without_a_leader_is_rejected():
@@ -175,7 +175,7 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     assert [a[0] for a in answers] == [COMMITTED]
     added = [e for e in network.entries(3) if e[2].endswith(add_command(0, 1))]
     assert len(added) == 1
-    assert network[2].state_machine.values[0] == network[3].state_machine.values[0] == 1
+    assert network[2].state_machine.get(0) == network[3].state_machine.get(0) == 1
 
 
 def test_result_is_delivered_by_a_snapshot_that_covers_the_entry():
@@ -190,7 +190,7 @@ def test_result_is_delivered_by_a_snapshot_that_covers_the_entry():
     network.cut = set()
     network.run_heartbeats(1, 30)
     assert network[3].snapshot.index > 20 and [a[0] for a in answers] == [COMMITTED]
-    assert network[3].state_machine.values[0] == 1
+    assert network[3].state_machine.get(0) == 1
 
 
 def test_too_many_at_once_is_busy():
@@ -256,7 +256,7 @@ def test_command_of_an_evicted_session_is_rejected_and_never_applied():
         )
         assert results(network, node_id)[-1][:2] == (77, NO_SESSION)
     network.run_heartbeats(1)
-    assert network[1].log.last_index == last and network[1].state_machine.values[0] == 0
+    assert network[1].log.last_index == last and network[1].state_machine.get(0) is None
 
 
 def test_two_copies_in_the_log_are_applied_once():
@@ -265,7 +265,7 @@ def test_two_copies_in_the_log_are_applied_once():
     for _ in range(2):
         network[1].propose(commands_entry(session, 1, 0, add_command(0, 1)), SESSION_COMMAND)
     network.run_heartbeats(1)
-    assert network[1].state_machine.values[0] == network[2].state_machine.values[0] == 1
+    assert network[1].state_machine.get(0) == network[2].state_machine.get(0) == 1
 
 
 # Batching.
@@ -363,7 +363,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     network.isolate(2)
     session = network.members[2].proposals._session
     network.replicate(1)
-    assert network[1].state_machine.values[0] == 1 and answers == []
+    assert network[1].state_machine.get(0) == 1 and answers == []
     close(network, session)
     for value in range(10):
         network.write(1, set_command(1, value))
@@ -379,7 +379,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
                 network.deliver(dst, frame)
     assert network[2].applied_index == network[1].applied_index
     network.run_heartbeats(1, 20)
-    assert network[1].state_machine.values[0] == 1, "applied twice, answered %s" % answers
+    assert network[1].state_machine.get(0) == 1, "applied twice, answered %s" % answers
 
 
 # Overload.

@@ -20,7 +20,7 @@ def start_read(network, node_id):
     answers = []
 
     def done(code):
-        answers.append((code, network[node_id].state_machine.values[0]))
+        answers.append((code, network[node_id].state_machine.get(0)))
 
     network.members[node_id].reads.begin(done)
     network.flush(node_id)
@@ -118,7 +118,7 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
     member.raft.propose(set_command(0, 6))
     member.save()
     answers = []
-    member.reads.begin(lambda code: answers.append((code, network[1].state_machine.values[0])))
+    member.reads.begin(lambda code: answers.append((code, network[1].state_machine.get(0))))
     assert network[1].commit_index > network[1].applied_index and answers == []
     network.flush(1)
     network.settle()

@@ -46,7 +46,7 @@ class Generations(Testbed):
         node.boot()
 
     def values(self):
-        return {node.number: node.values[0] for node in self.on()}
+        return {node.number: node.values["0"] for node in self.on()}
 
 
 def majority_gone():

@@ -28,7 +28,7 @@ def test_write_is_applied_on_all_nodes():
     index = network.write(3, set_command(2, 34))
     assert index == 2
     for node_id in network.voters:
-        assert values(network, node_id) == [0, 0, 34, 0, 0]
+        assert values(network, node_id) == [None, None, 34, None, None]
         assert network.members[node_id].applied == [(1, 1), (2, 1)]
 
 
@@ -89,7 +89,7 @@ def test_conflicting_uncommitted_suffix_is_replaced_entirely():
     network.cut = set()
     network.run_heartbeats(2, 5)
     assert network.entries(1) == network.entries(2) and network[1].role == FOLLOWER
-    assert values(network, 1) == [0, 5, 0, 0, 0]
+    assert values(network, 1) == [None, 5, None, None, None]
 
 
 def test_log_backtracking_skips_one_term_per_round_trip():

@@ -32,10 +32,8 @@ def lagging(size=5, n=3, who=(3,), scheduled_acks=False):
 
 
 def assert_equal(network):
-    first = network[network.voters[0]].state_machine.values
-    assert all(network[node_id].state_machine.values == first for node_id in network.voters), [
-        network[node_id].state_machine.values for node_id in network.voters
-    ]
+    snapshots = {network[node_id].state_machine.snapshot() for node_id in network.voters}
+    assert len(snapshots) == 1, snapshots
     assert len({network[node_id].applied_index for node_id in network.voters}) == 1
 
 
@@ -181,7 +179,7 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     network = with_leader()
     raft = network[2]
     size = SNAPSHOT_DATA_MAX
-    holding([1000] * 80, network[1].state_machine)
+    holding([1000] * 60, network[1].state_machine)
     snapshot = Snapshot(50, 1, pack(network[1]).data)
     assert 2 * size < len(snapshot.data) < 3 * size
     for offset in (size, 2 * size, 0, 0, 2 * size, size):

@@ -130,7 +130,7 @@ class DriverNode:
 
     @property
     def values(self):
-        return self.driver.state_machine.values
+        return dict(self.driver.state_machine.items())
 
     def found(self):
         """Return the state that a recovery from this node's flash would give now."""

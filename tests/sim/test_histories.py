@@ -114,7 +114,7 @@ def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
     def lie(world):
         settle(world)
         reading = done(world, world.read(1))
-        reading.values[0] = -77
+        reading.values["0"] = -77
 
     monkeypatch.setattr(campaign, "settle", lie)
     result = campaign.run(3, 3, 3)

@@ -32,7 +32,7 @@ def test_dropped_app_runs_on_all_nodes(open_window, qtbot, tmp_path):  # noqa: F
         app.write_text("DATA = %r\n" % bytes(6000) + lines)
         drop(window, app)
         qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
-        qtbot.waitUntil(lambda: (window.model.nodes[1].store or {}).get(0) == 3)
+        qtbot.waitUntil(lambda: (window.model.nodes[1].store or {}).get("0") == 3)
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
         qtbot.mouseMove(window.topology, window.topology._points[1].toPoint())
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())

@@ -57,7 +57,8 @@ def test_strings_from_nodes_are_not_interpreted_as_html(open_window, qtbot, tmp_
         one.show_error(f"there is no {evil}")
         contents = [set_command("lamp", evil + end) for end in "ab"]
         deliver(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
-        for _ in range(2):  # dismiss the alarms that precede the one about the entries
+        while one.invariants.isVisible() and "elsewhere" not in one.invariants.label.text():
+            # Dismiss the alarms that precede the one about the entries.
             one.invariants.buttons["Close"].click()
         labels = [label for label in one.findChildren(QLabel) if "elsewhere" in label.text()]
         texts = [label.text() for label in labels] + [one.store.item(5, 0).toolTip()]

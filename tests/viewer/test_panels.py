@@ -12,7 +12,7 @@ from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Live, load_history
-from raftnow.host_ui.viewer import events, theme
+from raftnow.host_ui.viewer import events, tables, theme
 from raftnow.host_ui.viewer.docks import is_seen
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
@@ -64,14 +64,16 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     do(window, qtbot, "set", 2, 34)
     window.docks.show("logs")
-    qtbot.waitUntil(lambda: window.logs.columnCount() == 3)
-    qtbot.waitUntil(lambda: window.logs.item(4, 2).text() == "1")
-    assert "set key 2 to 34\ncommitted" in window.logs.item(4, 2).toolTip()
-    window.logs.cellClicked.emit(4, 2)
+    qtbot.waitUntil(lambda: tables.of_logs(window.model)[0][-1:] == ["5"])
+    last = len(tables.of_logs(window.model)[0]) - 1
+    qtbot.waitUntil(lambda: window.logs.columnCount() == last + 1)
+    qtbot.waitUntil(lambda: window.logs.item(4, last).text() == "1")
+    assert "set key 2 to 34\ncommitted" in window.logs.item(4, last).toolTip()
+    window.logs.cellClicked.emit(4, last)
     message = window.frames.received.message
-    assert [entry[0] for entry in message.entries] == [1] and message.prev_index == 2
+    assert [entry[0] for entry in message.entries] == [1] and message.prev_index == 4
     fields = window.frames.fields.toPlainText().split("\n")
-    assert fields[fields.index("entry 3") + 1] == "set key 2 to 34"
+    assert fields[fields.index("entry 5") + 1] == "set key 2 to 34"
 
 
 def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):

@@ -104,7 +104,7 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
     fill(window, "", 2, 34)
     qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
     assert window.form.command.node == 1, "no node named: the leader"
-    qtbot.waitUntil(lambda: "committed as entry 3" in window.form.result.text())
+    qtbot.waitUntil(lambda: "committed as entry 5" in window.form.result.text())
     for node in range(5):
         values = ["0", "0", "34", "0", "0"]
         qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
@@ -129,7 +129,7 @@ def test_form_supports_add_and_compare_and_set(window, qtbot):
         ("300", "0", "1", "node", "node 300 is outside 1..223"),
         ("9", "0", "1", "node", "node 9 is unknown; known nodes: 1, 2, 3, 4, 5"),
         ("1", "", "1", "key", "key is missing"),
-        ("1", "70000", "1", "key", "an integer of 0 to 65535"),
+        ("1", "7" * 33, "1", "key", "1 to 32 bytes"),
         ("1", "0", "4000000000", "value", "does not fit into 32 bits"),
     ],
 )
@@ -149,12 +149,12 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "on"}
         for node in range(5):
             qtbot.waitUntil(lambda b=node: column(one, b) == there)
-        assert "not an integer" in do(one, qtbot, "add", "lamp", 1)
+        assert "does not hold an integer" in do(one, qtbot, "add", "lamp", 1)
         assert "the store is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
         one.form.what.setCurrentText("set")
         for key, value, wrong, words in (
-            ("k" * 33, 1, one.form.key, "a string of 1 to 32 bytes"),
+            ("k" * 33, 1, one.form.key, "must have 1 to 32 bytes"),
             ("guests", "two", one.form.value, "must be an integer, like the current value (2)"),
         ):
             fill(one, 3, key, value)

@@ -127,7 +127,7 @@ def test_a_button_on_any_board_raises_the_set_point_of_all():
 
 def test_standby_resumes_measuring_when_the_active_node_fails():
     source = (EXAMPLES / "standby.py").read_text().replace("PERIOD_S = 1", "PERIOD_S = 0.2")
-    with ClusterWithApp(source + REPORTS % "now = await cluster.get(COUNT, 0)") as running:
+    with ClusterWithApp(source + REPORTS % "now = await cluster.get(COUNT, 0) or 0") as running:
         leader = running.leader()
         other = next(node for node in running.cluster.nodes if node != leader)
         eventually(lambda: int(running.now(other) or 0) >= 3)
@@ -181,11 +181,11 @@ def test_house_example_brings_every_room_to_the_target():
 
 def test_app_that_raises_is_restarted():
     """The traceback names files and lines, including those of the firmware."""
-    with ClusterWithApp("async def main(cluster):\n    await cluster.set(-1, 1)\n") as running:
+    with ClusterWithApp("async def main(cluster):\n    await cluster.set('', 1)\n") as running:
         for node in running.cluster.nodes:
             console = running.wait_for(node, "restarts in 2 s")
             assert 'File "app.py", line 2, in main' in console
-            assert "app.py line 2: ValueError: a key is an integer of 0 to 65535" in console
+            assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
         assert re.search(r'File "raftnow/firmware/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1

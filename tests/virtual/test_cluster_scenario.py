@@ -57,7 +57,11 @@ def wait_equal(link, demo, values):
         stores = link.stores()
         return all(n in stores and stores[n][1] == values for n in demo.cluster.nodes)
 
-    values = values if isinstance(values, dict) else dict(enumerate(values))
+    values = (
+        values
+        if isinstance(values, dict)
+        else {str(key): value for key, value in enumerate(values)}
+    )
 
     assert link.run(equal, WAIT_S), link.stores()
 

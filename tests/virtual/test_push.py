@@ -105,7 +105,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     code, output = site.push(FIRST)
     assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
     for bad, error in (
-        ("async def main(cluster):\n    await cluster.set(-1, 1)\n", "line 2: ValueError: a key"),
+        ("async def main(cluster):\n    await cluster.set('', 1)\n", "line 2: ValueError: a key"),
         (HOARDS, r"line \d took the memory that Wi-Fi needs and was stopped"),
     ):
         code, output = site.push(bad)

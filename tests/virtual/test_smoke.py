@@ -57,5 +57,5 @@ def missing(link: Link, node: int) -> int:
         link.wait_leader(WAIT_S)
         values = link.read(node, WAIT_S).values
         if values is not None:
-            return sum(values.get(key) != 1000 + key for key in range(WRITES))
+            return sum(values.get(str(key)) != 1000 + key for key in range(WRITES))
     pytest.fail("node %d does not answer" % node)

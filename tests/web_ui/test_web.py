@@ -141,7 +141,7 @@ def test_page_shows_a_cluster_and_reconnects_automatically(page, tmp_path):
             page.fill("#value", "34")
             page.keyboard.press("Enter")
             page.get_by_role("button", name="2: 34. Change it").wait_for()
-            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[2] == 34
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
             page.get_by_role("button", name="Node %d, leader" % first).click()
             page.get_by_role("button", name="Kill").click()
             second = leader(page, first)
@@ -165,6 +165,6 @@ def test_wall_tiles_can_be_selected_and_named(page, tmp_path):
             assert lamps.count() == 1 and lamps.text_content() == "Lamps"
             lamps.click()
             page.get_by_role("switch", name="Lamps", checked=True).wait_for()
-            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values[3] == 1
+            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["3"] == 1
             page.reload()
             page.get_by_role("switch", name="Lamps", checked=True).wait_for()

@@ -2,16 +2,18 @@
 
     {"cluster": name, "taken": UTC, "applied_index": log index, "values": {key: value}}
 
-A value is an integer or a string. A backup may be edited by hand.
+A value is a JSON number, boolean or string, or {"bytes": hexadecimal digits}. A number with a
+decimal point or an exponent is a float. A backup may be edited by hand.
 """
 
 import json
 import time
 
+from raftnow.firmware.store.encoding import encode_value
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.store_text import change_text, read_key
+from raftnow.host_ui.client.store_text import change_text, to_json
 from raftnow.tools.boards import BoardError
 
 READ_S = 10
@@ -38,7 +40,7 @@ def take(link, cluster):
 
 def save(backup, path):
     """Write `backup` to a new file. Raise BoardError if `path` exists or cannot be written."""
-    text = json.dumps(backup, indent=1, ensure_ascii=False) + "\n"
+    text = json.dumps(backup, indent=1, ensure_ascii=False, default=to_json) + "\n"
     try:
         with open_private(path) as file:
             file.write(text.encode())
@@ -52,7 +54,7 @@ def load(path):
     """Return {key: value} from a backup file. Raise BoardError if it is unreadable or invalid."""
     try:
         values = json.loads(read_text(path))["values"]
-        values = {read_key(key): value for key, value in values.items()}
+        values = {key: _from_json(value) for key, value in values.items()}
         changes({}, values)
     except OSError as error:
         raise BoardError("cannot read %s: %s" % (path, error.strerror)) from None
@@ -60,6 +62,13 @@ def load(path):
         text = "%s is not a backup, or is damaged: %s"
         raise BoardError(text % (path, error)) from None
     return values
+
+
+def _from_json(value: object) -> object:
+    if value is None:
+        raise ValueError("null is not a value: remove the key instead")
+    is_bytes = isinstance(value, dict) and value.keys() == {"bytes"}
+    return bytes.fromhex(value["bytes"]) if is_bytes else value
 
 
 def read(link):
@@ -84,7 +93,7 @@ def changes(present, wanted):
         A list of (description, command). Commands that grow the store come last.
 
     Raises:
-        ValueError: A value cannot be stored.
+        TypeError, ValueError: A value cannot be stored.
     """
     deletions = [
         (change_text(key, value, None), delete_command(key))
@@ -94,7 +103,7 @@ def changes(present, wanted):
     commands = []
     for key, value in wanted.items():
         before = present.get(key)
-        if before != value:
+        if encode_value(before) != encode_value(value):
             command = set_command(key, value)
             grows = len(command) - (0 if before is None else len(set_command(key, before)))
             commands.append((grows, change_text(key, before, value), command))

@@ -8,7 +8,14 @@ import typer
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import echo, printable
-from raftnow.host_ui.client.store_text import key_text, read_key, read_values, value_text
+from raftnow.host_ui.client.store_text import (
+    key_text,
+    natural_order,
+    read_key,
+    read_values,
+    to_json,
+    value_text,
+)
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import backup as backups
 from raftnow.tools.boards import table
@@ -67,12 +74,12 @@ def get(
             | ({"value": values.get(wanted)} if key else {"values": values})
             for node_id, (applied, values) in held.items()
         }
-        echo(json.dumps({"leader": leader, "nodes": nodes}))
+        echo(json.dumps({"leader": leader, "nodes": nodes}, default=to_json))
         return
     columns = [values for _, values in held.values()]
     if wanted is not None and not any(wanted in column for column in columns):
         fail("there is no key %s: 'raftnow get' shows all keys" % value_text(wanted))
-    keys = [wanted] if key else dict.fromkeys(one for column in columns for one in column)
+    keys = [wanted] if key else sorted(set().union(*columns), key=natural_order)
     rows = [["", *("node %d" % node_id for node_id in held)]]
     for one in keys:
         values = [value_text(column[one]) if one in column else "-" for column in columns]

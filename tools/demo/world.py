@@ -13,6 +13,7 @@ from random import Random
 
 from raftnow.firmware.health.crashes import Crashes
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
+from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.demo.apps import STEP_MS, SimulatedPlatform
 from raftnow.tools.demo.fake_chip import RTC_BYTES
@@ -23,6 +24,8 @@ BOOT_MS = 500  # from power-on or reset to the first step
 SPEED_MAX = 10.0
 CLICK_MS = 150  # a button stays pressed for at least this time
 STEP_MAX_MS = 50  # most real time simulated per call; on a slower host, simulated time lags
+FIRST_VALUES = dict.fromkeys(range(5), 0)  # what a demo without an app writes, to show something
+_RETRY_MS = 500
 _OWN = ("id", "voters")  # per-node settings
 
 
@@ -240,6 +243,20 @@ class LiveWorld(AppWorld):
             self.nodes.values(), random_ranges(len(self.nodes), seed), strict=False
         ):
             node.random_range = random_range
+        self.at(self.now_us, self._write_first_values, None)
+
+    def _write_first_values(self, _: object = None) -> None:
+        """Without an app, write FIRST_VALUES, unless a user has been quicker to set one of them."""
+        leader = self.leader()
+        if self.own_app or any(self.stores().values()):
+            return
+        wait_ms = STEP_MS
+        if leader is not None:
+            command = update_command(FIRST_VALUES, expect=dict.fromkeys(FIRST_VALUES))
+            self.nodes[leader].driver.replica.propose(command, lambda *result: None)
+            self._wake(self.nodes[leader])
+            wait_ms = _RETRY_MS
+        self.at(self.now_us + 1000 * wait_ms, self._write_first_values, None)
 
     def node_class(self, number):
         return self._special.get(number, (LiveNode, {}))[0]

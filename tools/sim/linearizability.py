@@ -23,8 +23,8 @@ from math import inf
 from operator import attrgetter
 from typing import Any
 
-from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore, set_command
-from raftnow.host_ui.client.store_text import command_text, contents, parsed_command
+from raftnow.firmware.store.kvstore import BYTES_MAX, BYTES_PER_KEY, set_command
+from raftnow.host_ui.client.store_text import command_text, parsed_command
 from raftnow.raft.message import (
     BAD_COMMAND,
     COMMITTED,
@@ -111,7 +111,7 @@ class Read:
             return {self.key: store[self.key]} if self.key in store else {}
         if not self.prefix:
             return store
-        return {key: value for key, value in store.items() if str(key).startswith(self.prefix)}
+        return {key: value for key, value in store.items() if key.startswith(self.prefix)}
 
     def __str__(self) -> str:
         what = self.prefix + "*" if self.key is None else self.key
@@ -135,7 +135,7 @@ class OperationHistory:
 
 def check(history: OperationHistory) -> None:
     """Raise NotLinearizable unless the applied writes explain all responses in `history`."""
-    states = [contents(KeyValueStore())]  # states[n]: after n applied writes
+    states: list[Values] = [{}]  # states[n]: after n applied writes
     for applied, write in zip(history.applied, _requests(history), strict=True):
         state, code, total = execute(states[-1], applied.command, history.bytes_max)
         states.append(state)
@@ -156,17 +156,22 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     if parsed is None:
         return store, BAD_COMMAND, None
     kind, key, arguments = parsed
-    value, total = arguments[-1] if arguments else None, None
-    if kind == "cas" and store.get(key) != arguments[0]:
-        return store, MISMATCH, None
-    if kind == "add":
+    changes, expect, total = {key: arguments[-1] if arguments else None}, {}, None
+    if kind == "update":
+        changes, expect = arguments
+    elif kind == "cas":
+        expect = {key: arguments[0]}
+    elif kind == "add":
         if type(store.get(key, 0)) is not int:
             return store, NOT_AN_INTEGER, None
-        value = total = store.get(key, 0) + arguments[0]
+        changes[key] = total = store.get(key, 0) + arguments[0]
         if not -(2**31) <= total < 2**31:
             return store, OVERFLOW, None
-    after = {key: value for key, value in (store | {key: value}).items() if value is not None}
-    if sum(len(set_command(*item)) - 1 for item in after.items()) > bytes_max:
+    if any(store.get(key) != value for key, value in expect.items()):
+        return store, MISMATCH, None
+    after = {key: value for key, value in (store | changes).items() if value is not None}
+    size = sum(len(set_command(*item)) - 1 for item in after.items())
+    if size > bytes_max or len(after) > bytes_max // BYTES_PER_KEY:
         return store, FULL, None
     return after, COMMITTED, total
 

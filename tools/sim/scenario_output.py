@@ -3,6 +3,7 @@
 from abc import ABC, abstractmethod
 from itertools import groupby
 
+from raftnow.host_ui.client.store_text import natural_order
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.model.trace_checker import format_identity
 from raftnow.raft.message import (
@@ -190,9 +191,13 @@ class ScenarioOutput(ABC):
 
 
 def _listed(values):
-    return " ".join(
-        str(value) if key == at else "%s=%s" % (key, value)
-        for at, (key, value) in enumerate(values.items())
+    items = sorted(values.items(), key=lambda item: natural_order(item[0]))
+    return (
+        " ".join(
+            str(value) if key == str(at) else "%s=%s" % (key, value)
+            for at, (key, value) in enumerate(items)
+        )
+        or "empty"
     )
 
 

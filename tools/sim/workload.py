@@ -3,13 +3,13 @@
 Most writes carry a unique value, so that each can be recognised wherever it is applied.
 """
 
+from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import (
-    KEY_MAX_BYTES,
-    STRING_MAX_BYTES,
     add_command,
     cas_command,
     delete_command,
     set_command,
+    update_command,
 )
 
 
@@ -23,10 +23,16 @@ class Workload:
     def command(self, random, value):
         """Return a random command. `value` must not have been used before."""
         key = random.choice(self._keys)
-        made = random.choice((value, value, value, "text %d" % value))
+        made = random.choice(
+            (value, value, value, "text %d" % value, b"%d" % value, value % 4096 + 0.5)
+        )
         kind = random.random()
-        if kind < 0.5:
+        if kind < 0.4:
             return set_command(key, made)
+        if kind < 0.5:
+            changes = {random.choice(self._keys): random.choice((made, None, True)), key: made}
+            expected = random.choice((None, None, 1))
+            return update_command(changes, {random.choice(self._keys): expected})
         if kind < 0.7:
             return add_command(key, value)
         if kind < 0.75:
@@ -38,7 +44,7 @@ class Workload:
             return add_command(key, 0x7FFFFFFF - value)  # a second one overflows
         if kind < 0.99:
             # fills the store
-            return set_command(key, ("%d " % value * STRING_MAX_BYTES)[:STRING_MAX_BYTES])
+            return set_command(key, ("%d " % value * VALUE_MAX_BYTES)[:VALUE_MAX_BYTES])
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
     def unconditional_command(self, value):

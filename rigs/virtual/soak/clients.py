@@ -13,7 +13,7 @@ from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJ
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 from raftnow.tools.sim.linearizability import Applied, OperationHistory, Read, Write
 
-KEYS = [*range(6), *"abcdef"]
+KEYS = "012345abcdef"
 THINK_S = 0.15  # mean think time between a response and the next request
 TRIES = 5  # maximum attempts for a write with an indeterminate result
 RETRY_PROBABILITY = 0.8  # the probability of each retry

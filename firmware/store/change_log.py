@@ -1,0 +1,75 @@
+"""A bounded log of the keys that changed most recently, for any number of readers."""
+
+from array import array
+
+from raftnow.raft.message import const
+
+_KEYS_MAX = const(40)
+_BYTES_MAX = const(480)
+_SEPARATOR = b"\xff"  # occurs in no key
+
+
+class ChangeLog:
+    """The most recently changed keys, oldest first. Its memory is allocated once.
+
+    Each key is listed once, so a key that changes often does not displace the others. A reader
+    keeps nothing but the last revision that it has seen.
+
+    Attributes:
+        revision: Grows with each change. It has no meaning on another node, or after a restart.
+    """
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self._complete_from = 0  # every key that changed after this revision is listed
+        self._keys = bytearray(_BYTES_MAX)  # each key has a separator on both sides
+        self._revisions = array("I", bytes(4 * _KEYS_MAX))  # the last change of each key
+        self.reset()
+
+    def reset(self) -> None:
+        """Record that any key may have changed."""
+        self.revision += 1
+        self._complete_from = self.revision
+        # MicroPython keeps the memory of an array that shrinks, and grows it there again.
+        self._keys[:] = _SEPARATOR
+        self._revisions[:] = array("I")
+
+    def add(self, key: bytes) -> None:
+        """Record that the encoded `key` has changed."""
+        keys, revisions = self._keys, self._revisions
+        entry = key + _SEPARATOR
+        at = keys.find(_SEPARATOR + entry)
+        if at >= 0:
+            self._remove(at)
+        while len(revisions) == _KEYS_MAX or len(keys) + len(entry) > _BYTES_MAX:
+            self._complete_from = revisions[0]
+            self._remove(0)
+        self.revision += 1
+        keys.extend(entry)
+        revisions.append(self.revision)
+
+    def since(self, revision: int) -> "list[tuple[int, bytes]] | None":
+        """List the keys that changed after `revision`.
+
+        Returns:
+            (revision of its last change, encoded key) for each, oldest first. None if the log does
+            not reach back that far: any key may have changed.
+        """
+        if not self._complete_from <= revision <= self.revision:
+            return None
+        keys, revisions = self._keys, self._revisions
+        found = []
+        end, position = len(keys) - 1, len(revisions) - 1
+        while position >= 0 and revisions[position] > revision:
+            at = keys.rfind(_SEPARATOR, 0, end)
+            found.append((revisions[position], bytes(keys[at + 1 : end])))
+            end, position = at, position - 1
+        found.reverse()
+        return found
+
+    def _remove(self, at: int) -> None:
+        """Remove the key that follows the separator at offset `at`."""
+        keys = self._keys
+        position = keys.count(_SEPARATOR, 0, at)
+        keys[at : keys.find(_SEPARATOR, at + 1)] = b""
+        self._revisions[position : position + 1] = array("I")

@@ -1,0 +1,225 @@
+"""Validation and encoding of the store's keys and values.
+
+A key is 1 to 32 bytes of UTF-8. Keys that begin with a byte from `RESERVED` to 0xFE, which UTF-8
+never uses, are reserved for the firmware. No key contains 0xFF.
+
+A value begins with a tag byte:
+
+    0..128    a string of that many UTF-8 bytes follows
+    129..229  the integers 0..100
+    230..249  reserved
+    250, 251  False, True
+    252       a finite float follows, as f32
+    253       bytes follow, after their length as u8
+    254       any other integer follows, as i32
+    255       absent
+
+A record is the length of a key as u8, the key, and a value.
+"""
+
+from struct import pack, unpack_from
+
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from raftnow.raft.interfaces import Key, Value
+
+KEY_MAX_BYTES = const(32)
+VALUE_MAX_BYTES = const(128)
+RESERVED = b"\xf8"
+ABSENT = b"\xff"
+
+_ZERO = const(129)
+_SMALL_MAX = const(100)
+_FALSE = const(250)
+_TRUE = const(251)
+_FLOAT = const(252)
+_BYTES = const(253)
+_INTEGER = const(254)
+_ABSENT = const(255)
+_HAS_DOUBLES = unpack_from("<f", pack("<f", 0.1))[0] != 0.1  # False on a chip
+
+
+def encode_key(key: "Key") -> bytes:
+    """Encode a key as UTF-8. An integer stands for its decimal string.
+
+    Raises:
+        TypeError: `key` is neither a string nor an integer.
+        ValueError: `key` does not have 1 to 32 bytes.
+    """
+    if type(key) is not str and type(key) is not int:
+        raise TypeError("a key must be a string or an integer, not %s" % type(key).__name__)
+    data = _encode_text(str(key))
+    if not 1 <= len(data) <= KEY_MAX_BYTES:
+        raise ValueError("a key must have 1 to %d bytes, not %d" % (KEY_MAX_BYTES, len(data)))
+    return data
+
+
+def encode_prefix(prefix: str) -> bytes:
+    """Encode the beginning of a key, which may be empty. Raises as `encode_key` does."""
+    if type(prefix) is not str:
+        raise TypeError("a prefix must be a string, not %s" % type(prefix).__name__)
+    return encode_key(prefix) if prefix else b""
+
+
+def encode_value(value: "Value | None") -> bytes:
+    """Encode a value, or None as `ABSENT`. A float is rounded to 32 bits.
+
+    Raises:
+        TypeError: The store does not support the type of `value`.
+        ValueError: `value` is too large, too long or not finite.
+    """
+    if type(value) is int:
+        if 0 <= value <= _SMALL_MAX:
+            return pack("B", _ZERO + value)
+        if not -1 <= value >> 31 <= 0:
+            text = "%d does not fit into 32 bits (-2147483648..2147483647): store it as a string"
+            raise ValueError(text % value)
+        return pack("<Bi", _INTEGER, value)
+    if value is None:
+        return ABSENT
+    if type(value) is bool:
+        return pack("B", _FALSE + value)
+    if type(value) is float:
+        data = _encode_float(value)
+        if data is None:
+            raise ValueError("a float must be finite and within +-3.4e38, not %r" % value)
+        return data
+    if type(value) is str:
+        tag, data = b"", _encode_text(value)
+    elif type(value) is bytes:
+        tag, data = pack("B", _BYTES), value
+    else:
+        text = "a value must be an int, float, bool, str or bytes, not %s: convert it with %s()"
+        convert = "bytes" if isinstance(value, (bytearray, memoryview)) else "json.dumps"
+        raise TypeError(text % (type(value).__name__, convert))
+    if len(data) > VALUE_MAX_BYTES:
+        text = "a value has at most %d bytes, not %d: split it over several keys"
+        raise ValueError(text % (VALUE_MAX_BYTES, len(data)))
+    return tag + pack("B", len(data)) + data
+
+
+def decode_value(data: bytes, at: int = 0) -> "Value | None":
+    """Decode the well-formed value at offset `at`.
+
+    Where floats have 64 bits, a float becomes the shortest decimal with the same 32 bits.
+    """
+    tag = data[at]
+    if tag < _ZERO:
+        return str(data[at + 1 : at + 1 + tag], "utf-8")
+    if tag < _FALSE:
+        return tag - _ZERO
+    if tag <= _TRUE:
+        return tag == _TRUE
+    if tag == _INTEGER:
+        return unpack_from("<i", data, at + 1)[0]
+    if tag == _BYTES:
+        return bytes(data[at + 2 : at + 2 + data[at + 1]])
+    if tag == _ABSENT:
+        return None
+    value = unpack_from("<f", data, at + 1)[0]
+    if _HAS_DOUBLES:
+        for digits in range(1, 10):
+            short = float("%%.%dg" % digits % value)
+            if _encode_float(short) == data[at : at + 5]:
+                return short
+    return value
+
+
+def are_equal(one: bytes, other: bytes) -> bool:
+    """Compare two encoded values as Python compares values: `1 == 1.0 == True`."""
+    if one == other:
+        return True
+    integer = _as_integer(one)
+    return integer is not None and integer == _as_integer(other)
+
+
+def value_end(data: bytes, at: int) -> int:
+    """Return the offset after the value at `at`. Raise ValueError if that value is malformed."""
+    size = len(data)
+    if at < size:
+        tag = data[at]
+        at += 1
+        if tag < _ZERO:
+            if at + tag <= size and _is_utf8(data[at : at + tag]):
+                return at + tag
+        elif tag <= _ZERO + _SMALL_MAX or _FALSE <= tag <= _TRUE or tag == _ABSENT:
+            return at
+        elif tag == _BYTES:
+            if at < size and data[at] <= VALUE_MAX_BYTES and at + data[at] < size:
+                return at + 1 + data[at]
+        elif at + 4 <= size:
+            # A value has one encoding, so equal stores have equal snapshots.
+            if tag == _INTEGER and not 0 <= unpack_from("<i", data, at)[0] <= _SMALL_MAX:
+                return at + 4
+            if tag == _FLOAT and _is_finite(data, at):
+                return at + 4
+    raise ValueError("malformed value at byte %d" % at)
+
+
+def key_end(data: bytes, at: int) -> int:
+    """Return the offset after the key of the record at `at`. Raise ValueError if malformed."""
+    if at < len(data) and 1 <= data[at] <= KEY_MAX_BYTES:
+        end = at + 1 + data[at]
+        if end <= len(data) and _is_utf8(data[at + 1 : end]):
+            return end
+    raise ValueError("malformed key at byte %d" % at)
+
+
+def decode_records(data: bytes) -> "Iterator[tuple[str, Value | None]]":
+    """Yield (key, value) of each record in `data`. Raise ValueError at a malformed one."""
+    at = 0
+    while at < len(data):
+        middle = key_end(data, at)
+        end = value_end(data, middle)
+        yield str(data[at + 1 : middle], "utf-8"), decode_value(data, middle)
+        at = end
+
+
+def _as_integer(data: bytes) -> int | None:
+    """Return the integer that an encoded value equals, if there is one.
+
+    To compare an integer with a float, a chip would round the integer, and a host would not.
+    """
+    if data[0] == _FLOAT:
+        value = unpack_from("<f", data, 1)[0]
+        return None if value % 1 else int(value)
+    value = decode_value(data)
+    return int(value) if isinstance(value, (int, bool)) else None
+
+
+def _encode_float(value: float) -> bytes | None:
+    """Encode `value`, or return None if it is not finite once it is rounded to 32 bits."""
+    try:
+        data = pack("<Bf", _FLOAT, value)
+    except OverflowError:  # MicroPython rounds to infinity instead
+        return None
+    return data if _is_finite(data, 1) else None
+
+
+def _is_finite(data: bytes, at: int) -> bool:
+    return data[at + 3] & 0x7F != 0x7F or data[at + 2] < 0x80
+
+
+def _encode_text(text: str) -> bytes:
+    try:
+        data = text.encode()
+        if len(data) == len(text) or _is_utf8(data):
+            return data
+    except UnicodeError:
+        pass
+    raise ValueError("the string has characters that cannot be encoded in UTF-8")
+
+
+def _is_utf8(data: bytes) -> bool:
+    """Return True for strict UTF-8. MicroPython's decoder accepts overlong forms and surrogates."""
+    try:
+        text = str(data, "utf-8")
+        return len(text) == len(data) or all(
+            [chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text]
+        )
+    except ValueError:
+        return False
