@@ -134,6 +134,9 @@ class FaultyRadio:
             return True
         return self._radio.send(frame)
 
+    def sleep_us(self, us: int) -> None:
+        self._radio.sleep_us(us)
+
     def _is_lost(self, fault):
         """Decide whether `fault`, which is (percent, until ms) or None, drops this frame."""
         if fault is None or not fault[0] or self._clock_ms() >= fault[1]:

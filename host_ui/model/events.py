@@ -36,3 +36,4 @@ class Mark:
     term: int
     loaded: bool  # AppendEntries: has entries; Ack: reports progress; Vote: granted
     ours: bool
+    author: int | None = None  # for one hop of a relayed frame: the node that created the frame

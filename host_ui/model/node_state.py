@@ -37,6 +37,8 @@ class NodeState:
     uptime_s: int | None = None
     rssi: int | None = None  # dBm, at the collector
     leader_rssi: int | None = None  # dBm, of the leader's frames at this node
+    via: int | None = None  # the relay node that it asks to repeat frames; None if it needs none
+    via_ms: int = 0  # when it last asked
     incarnation: int | None = None
     epoch: int | None = None
     seq: int | None = None
@@ -65,6 +67,11 @@ class NodeState:
             # index.
             reported = self.commit_index
         return reported is not None and reported > self.values_index
+
+
+def via_text(relay_id: int) -> str:
+    """Describe a link that passes through the relay node `relay_id`."""
+    return "via node %d" % relay_id
 
 
 def counted(received: int, known: int) -> str:

@@ -60,6 +60,7 @@ _FRAME_FIELDS = {
     "rssi": int,
     "mac": bytes,
     "ours": bool,
+    "is_copy": bool,
 }
 _FRAME_FIELDS["store"] = bytes
 _NOTE = {"at_ms": int, "node": int, "text": str}

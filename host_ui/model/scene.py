@@ -1,11 +1,14 @@
 """The topology view as plain data, which both the viewer and the web UI draw."""
 
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.node_state import NodeState, via_text
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -37,6 +40,26 @@ def sign_of(mark: Mark) -> str:
     if mark.type == APPEND:
         return "entry" if mark.loaded else "heartbeat"
     return _SIGNS.get(mark.type, "other")
+
+
+def routed(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
+    """Yield `marks`, with a frame between the leader and a far node split into one for each hop."""
+    leader = model.leader()
+    is_relaying = any(len(model.route(node_id)) > 1 for node_id in model.nodes)
+    for mark in marks:
+        if leader is None or not is_relaying:
+            yield mark
+        elif mark.src == leader:
+            targets = model.node_ids() if mark.dst is None else [mark.dst]
+            hops = {hop for to in targets for hop in pairwise([leader, *model.route(to)[::-1]])}
+            yield from (
+                replace(mark, src=a, dst=b, author=mark.src) for a, b in sorted(hops) if a != b
+            )
+        elif mark.dst == leader:
+            hops = pairwise([*model.route(mark.src), leader])
+            yield from (replace(mark, src=a, dst=b, author=mark.src) for a, b in hops)
+        else:
+            yield mark
 
 
 # {kind of part that the user can drag: (minimum, maximum)}
@@ -150,4 +173,6 @@ class SceneBuilder:
         else:
             shape, word = _SHAPES.get(node.role, UNKNOWN), node.role_name or ""
             crowned = node_id == model.leader()
+            if len(route := model.route(node_id)) > 1:
+                word = "%s %s" % (word, via_text(route[1]))
         return SceneNode(node_id, shape, crowned, word, node.term, parts or [])

@@ -22,6 +22,7 @@ from raftnow.host_ui.model.scene import (
     Scene,
     SceneBuilder,
     SceneNode,
+    routed,
     sign_of,
 )
 from raftnow.host_ui.viewer import theme
@@ -82,7 +83,7 @@ class TopologyView(QWidget):
         new = min(model.mark_count - self._taken, len(model.marks))
         self._taken = model.mark_count
         marks = list(islice(reversed(model.marks), new))
-        self.moving.start(reversed(marks), self._receivers)
+        self.moving.start(routed(reversed(marks), model), self._receivers)
         for node, position in self._positions().items():
             at = self._points.get(node, position)
             self._points[node] = at + (position - at) * (SETTLES if self.moving.motion else 1)

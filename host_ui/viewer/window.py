@@ -598,7 +598,7 @@ class Window(QMainWindow):
             self._show_frames(f"entry:{not_null(self.logs.horizontalHeaderItem(column)).text()}")
 
     def _to_frame(self, mark: Mark) -> None:
-        self._show_frames(f"src:{mark.src} seq:{mark.seq} term:{mark.term}")
+        self._show_frames(f"src:{mark.author or mark.src} seq:{mark.seq} term:{mark.term}")
 
     def _show_frames(self, which: str) -> None:
         self.docks.show("frames")

@@ -10,7 +10,7 @@ from raftnow.host_ui.client.store_text import read_key, read_values
 from raftnow.host_ui.model.lessons import Lesson
 from raftnow.host_ui.model.node_actions import NodeActions
 from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.scene import GONE, RANGES, SceneBuilder, label_of, sign_of
+from raftnow.host_ui.model.scene import GONE, RANGES, SceneBuilder, label_of, routed, sign_of
 from raftnow.host_ui.model.timeline import History, Live
 
 EVENTS_MAX = 60  # per view state
@@ -63,6 +63,7 @@ class Presenter:
             self._model, self._events, self._marks = model, 0, model.mark_count
         events = model.events_after(self._events)[-EVENTS_MAX:]
         marks = list(model.marks)[max(0, len(model.marks) - (model.mark_count - self._marks)) :]
+        marks = list(routed(marks, model))
         self._events, self._marks = model.event_count, model.mark_count
         diagnosis = self._link.diagnosis() if player.live else ""
         return {

@@ -38,6 +38,8 @@ class VirtualCluster:
         settings: Overrides for raft.settings.
         app: The source code or Path of an app for the nodes.
         gateway: The [gateway] table of the cluster file. Its router is put in range.
+        voters: The planned number of voters, or None for the default. The other nodes join.
+        groups: The names of the boards that are in range of each other, or None for all of them.
         **options: Options for the nodes' boards; see VirtualBoards.add.
 
     Raises:
@@ -54,6 +56,8 @@ class VirtualCluster:
         settings: dict | None = None,
         app: str | Path | None = None,
         gateway: dict | None = None,
+        voters: int | None = None,
+        groups: list[list[str]] | None = None,
         **options,
     ):
         directory = BUILD / name
@@ -65,6 +69,8 @@ class VirtualCluster:
         self.cluster = ClusterConfig.create(
             name, range(1, nodes + 1), port=port, faults=True, gateway=gateway or {}
         )
+        if voters is not None:
+            self.cluster.settings["planned_voters"] = voters
         self.cluster.save(directory / "cluster.toml")
         self.boards = VirtualBoards(directory, seed=seed)
         if gateway:
@@ -84,6 +90,8 @@ class VirtualCluster:
                 self.cluster.boards.append(BoardEntry(board.mac.hex(), "node", node, is_ready=True))
             self.cluster.boards.append(BoardEntry(collector.mac.hex(), COLLECTOR, 0, is_ready=True))
             self.cluster.save(directory / "cluster.toml")
+            if groups is not None:
+                self.boards.air.partition(groups)
             self.boards.start_all()
             # On a busy host, the collector can take longer to boot than a client waits for it.
             self.boards.wait_for(COLLECTOR, "collector, UDP port")

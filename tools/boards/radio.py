@@ -3,7 +3,8 @@
 from raftnow.firmware.admin import NEIGHBOURS
 from raftnow.firmware.radio.airtime import FARTHEST, airtime_us
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import STALE
+from raftnow.host_ui.model.node_state import via_text
+from raftnow.raft.message import RELAY_REQUEST, STALE
 from raftnow.tools.boards import table
 from raftnow.tools.sim.rates import MBITS, RATES
 
@@ -22,16 +23,20 @@ def listen(cluster, seconds: float = LISTEN_S):
     Returns:
         A JSON-serializable dict. `links` lists (from, to, RSSI in dBm, loss rate). `airtime` is the
         fraction of time that the cluster occupied the channel. `rate` is the configured rate, and
-        `allows` the fastest rate that all links support.
+        `allows` the fastest rate that all links support. `links` are direct ones, and `relays`
+        lists (far node, the relay node that it uses).
 
     Raises:
         LinkError: The cluster is unreachable.
     """
     used_us = 0
+    relays = {}
 
     def count(received):
         nonlocal used_us
         used_us += airtime_us(len(received.frame), cluster.rate)
+        if received.message is not None and received.message.type == RELAY_REQUEST:
+            relays[received.message.src] = received.message.via
 
     with Link.to(cluster, count) as link:
         nodes = link.present()
@@ -44,7 +49,7 @@ def listen(cluster, seconds: float = LISTEN_S):
     links = [item for to in nodes for item in _links(to, first[to], second[to], nodes)]
     silent = [node for node in nodes if second[node] is None]
     found = {"channel": channel, "airtime": round(airtime, 4), "nodes": nodes, "links": links}
-    found |= {"rate": cluster.rate, "allows": allowed_rate(links)}
+    found |= {"rate": cluster.rate, "allows": allowed_rate(links), "relays": sorted(relays.items())}
     return found | {"silent": silent, "advice": list(advice(links, silent, airtime, channel))}
 
 
@@ -55,7 +60,7 @@ def _table(link, node):
 def _links(to, before, after, nodes):
     """Yield (from, to, dBm, loss) for node `to`, from two readings of its neighbour table."""
     for sender, (rssi, received, missed) in (after or {}).items():
-        if sender not in nodes:
+        if sender not in nodes or not received:  # only copies of its frames have arrived
             continue
         _, received_before, missed_before = (before or {}).get(sender, (0, 0, 0))
         if received < received_before:
@@ -64,6 +69,8 @@ def _links(to, before, after, nodes):
             )
         received -= received_before
         missed = max(0, missed - missed_before)
+        if missed and not received:
+            continue  # the link has been lost, and is relayed now
         loss = round(missed / (received + missed), 3) if received + missed >= FRAMES_MIN else None
         yield sender, to, rssi, loss
 
@@ -111,7 +118,10 @@ def lines(found):
         rows.append(["received by node %d" % to, *cells])
     yield from table(rows)
     yield ""
-    yield from found["advice"] or ["all links are good"]
+    relays = found.get("relays", ())
+    for far, via in relays:
+        yield "node %d has no good link to the leader, and is served %s" % (far, via_text(via))
+    yield from found["advice"] or ["all direct links are good" if relays else "all links are good"]
 
 
 def _cell(known, is_itself):

@@ -24,6 +24,14 @@ Recording = Annotated[str, typer.Argument(help="A recording (a .raftlog file).")
 Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]
 
 
+def _parse_link(text: str, nodes: int) -> list[int]:
+    """Parse a link such as `1-3` between two of the nodes 1..`nodes`."""
+    ends = text.split("-")
+    if len(ends) != 2 or len(set(ends) & {str(node + 1) for node in range(nodes)}) != 2:
+        fail("cannot cut '%s': name two of the nodes 1 to %d, like --cut 1-2" % (text, nodes))
+    return [int(end) for end in ends]
+
+
 @group.command()
 def demo(
     nodes: Annotated[int, typer.Option(min=1, max=20, help="The number of nodes.")] = 5,
@@ -40,6 +48,12 @@ def demo(
     broker: Annotated[
         str, typer.Option(help="Connect to this MQTT broker: user:password@address.")
     ] = "",
+    row: Annotated[
+        bool, typer.Option("--row", help="Place the nodes in a row: each reaches only the next.")
+    ] = False,
+    cut: Annotated[
+        list[str] | None, typer.Option(help="Put two nodes out of each other's range, like 1-3.")
+    ] = None,
     plain: Plain = False,
     bug: Annotated[
         str, typer.Option(help="For lessons: give node 3 this bug, for example double-vote.")
@@ -62,7 +76,13 @@ def demo(
     modules = {app.stem: app.read_bytes()} if app else {}
     viewer = None if plain else import_viewer()
     gateway = gateway_settings_at(broker) if broker else {}
-    with make(nodes=nodes, port=port, app=modules, seed=seed or None, gateway=gateway) as running:
+    links = [_parse_link(text, nodes) for text in cut or ()]
+    running = make(nodes=nodes, port=port, app=modules, seed=seed or None, gateway=gateway)
+    if row:
+        running.world.row()
+    for link in links:
+        running.world.cut_link(*link)
+    with running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (nodes, cluster.port))
         raftnow = "raftnow" if shutil.which("raftnow") else sys.argv[0]

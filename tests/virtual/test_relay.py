@@ -1,0 +1,36 @@
+"""Three virtual boards in a row (docs/range.md)."""
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.tools.cli.main import app
+from rigs.virtual.cluster import COLLECTOR, VirtualCluster
+from tests.virtual.test_virtual_boards import eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
+APP = """
+import asyncio
+async def main(cluster):
+    while True:
+        try:
+            await cluster.set("far", 1)
+        except Exception:
+            await asyncio.sleep(0.1)
+        else:
+            print("WROTE")
+            return
+"""
+
+
+def test_far_board_joins_receives_an_app_and_writes(tmp_path):
+    """Node 1 is the only voter, so it leads. Node 3 is in range of nothing but node 2."""
+    (tmp_path / "far.py").write_text(APP)
+    groups = [[COLLECTOR, "node1", "node2"], ["node2", "node3"]]
+    with VirtualCluster("test-relay", nodes=3, voters=1, groups=groups) as site:
+        boards = site.boards
+        words = ["--cluster", str(boards.directory / "cluster.toml")]
+        eventually(lambda: "via node 2" in CliRunner().invoke(app, ["status", *words]).output)
+        push = ["app", "push", str(tmp_path / "far.py"), *words]
+        eventually(lambda: CliRunner().invoke(app, push).exit_code == 0)
+        boards.wait_for("node3", "WROTE")
