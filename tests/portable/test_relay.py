@@ -41,6 +41,7 @@ def test_replayed_requests_neither_prolong_nor_restart_relaying():
     testbed.frames = []
     testbed.deliver_to(middle, request, ms=200)
     assert max(testbed.kinds(middle)) < COPY
+    assert not testbed[middle].driver.airtime.copies
 
 
 def test_leadership_is_not_transferred_to_a_node_without_a_majority_in_range():
