@@ -247,6 +247,20 @@ def test_leader_steps_down_without_acks_from_a_quorum():
     assert network[2].role == LEADER
 
 
+def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
+    network = with_leader()
+    network.tick(50, [1])
+    for _, dst, frame in [network.frames.pop(0) for _ in range(len(network.frames))]:
+        network.deliver(dst, frame)
+    acks = [frame for _, dst, frame in network.frames if dst == 1]
+    assert acks
+    for _ in range(network.settings.quorum_ms // 50 + 2):
+        for frame in acks:
+            network.deliver(1, frame)
+        network.tick(50, [1])
+    assert network[1].role != LEADER
+
+
 def test_lagging_transfer_target_is_caught_up_first():
     """hashicorp/raft #487: an entry that the target lacks would let the old leader win again."""
     network = with_leader()
