@@ -2,6 +2,7 @@
 
 from raftnow.firmware import admin
 from raftnow.firmware.health import counts
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft import membership
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy, NotLeader
@@ -147,6 +148,8 @@ class Requests:
             from raftnow.firmware.apps import patches
 
             data = patches.status()
+        elif isinstance(self._replica.state_machine, KeyValueStore):
+            data = self._replica.state_machine.buffer  # no store-sized copy for each chunk
         else:
             data = self._replica.state_machine.snapshot()
         self._status.send(dst, request, part, data, offset, now_ms)

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
     from raftnow.raft.interfaces import Key, Value
 
+    Bytes = bytes | bytearray
+
 KEY_MAX_BYTES = const(32)
 VALUE_MAX_BYTES = const(128)
 RESERVED = b"\xf8"
@@ -102,7 +104,7 @@ def encode_value(value: "Value | None") -> bytes:
     return tag + pack("B", len(data)) + data
 
 
-def decode_value(data: bytes, at: int = 0) -> "Value | None":
+def decode_value(data: "Bytes", at: int = 0) -> "Value | None":
     """Decode the well-formed value at offset `at`.
 
     Where floats have 64 bits, a float becomes the shortest decimal with the same 32 bits.
@@ -129,7 +131,7 @@ def decode_value(data: bytes, at: int = 0) -> "Value | None":
     return value
 
 
-def are_equal(one: bytes, other: bytes) -> bool:
+def are_equal(one: "Bytes", other: "Bytes") -> bool:
     """Compare two encoded values as Python compares values: `1 == 1.0 == True`."""
     if one == other:
         return True
@@ -137,7 +139,7 @@ def are_equal(one: bytes, other: bytes) -> bool:
     return integer is not None and integer == _as_integer(other)
 
 
-def value_end(data: bytes, at: int) -> int:
+def value_end(data: "Bytes", at: int) -> int:
     """Return the offset after the value at `at`. Raise ValueError if that value is malformed."""
     size = len(data)
     if at < size:
@@ -160,7 +162,7 @@ def value_end(data: bytes, at: int) -> int:
     raise ValueError("malformed value at byte %d" % at)
 
 
-def key_end(data: bytes, at: int) -> int:
+def key_end(data: "Bytes", at: int) -> int:
     """Return the offset after the key of the record at `at`. Raise ValueError if malformed."""
     if at < len(data) and 1 <= data[at] <= KEY_MAX_BYTES:
         end = at + 1 + data[at]
@@ -169,7 +171,7 @@ def key_end(data: bytes, at: int) -> int:
     raise ValueError("malformed key at byte %d" % at)
 
 
-def decode_records(data: bytes) -> "Iterator[tuple[str, Value | None]]":
+def decode_records(data: "Bytes") -> "Iterator[tuple[str, Value | None]]":
     """Yield (key, value) of each record in `data`. Raise ValueError at a malformed one."""
     at = 0
     while at < len(data):
@@ -179,7 +181,7 @@ def decode_records(data: bytes) -> "Iterator[tuple[str, Value | None]]":
         at = end
 
 
-def _as_integer(data: bytes) -> int | None:
+def _as_integer(data: "Bytes") -> int | None:
     """Return the integer that an encoded value equals, if there is one.
 
     To compare an integer with a float, a chip would round the integer, and a host would not.
@@ -200,7 +202,7 @@ def _encode_float(value: float) -> bytes | None:
     return data if _is_finite(data, 1) else None
 
 
-def _is_finite(data: bytes, at: int) -> bool:
+def _is_finite(data: "Bytes", at: int) -> bool:
     return data[at + 3] & 0x7F != 0x7F or data[at + 2] < 0x80
 
 
@@ -214,7 +216,7 @@ def _encode_text(text: str) -> bytes:
     raise ValueError("the string has characters that cannot be encoded in UTF-8")
 
 
-def _is_utf8(data: bytes) -> bool:
+def _is_utf8(data: "Bytes") -> bool:
     """Return True for strict UTF-8. MicroPython's decoder accepts overlong forms and surrogates."""
     try:
         text = str(data, "utf-8")

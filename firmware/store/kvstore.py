@@ -261,10 +261,11 @@ class KeyValueStore:
                 continue
             if op == ADD:
                 total = 0 if present == ABSENT else decode_value(present)
-                if type(total) is not int:
+                delta = decode_value(value)
+                if type(total) is not int or type(delta) is not int:
                     return NOT_AN_INTEGER
                 try:
-                    value = encode_value(total + decode_value(value))
+                    value = encode_value(total + delta)
                 except ValueError:
                     return OVERFLOW
             if value != present:
@@ -295,7 +296,7 @@ class KeyValueStore:
                 high = middle
         return low
 
-    def _look_up(self, key: bytes) -> tuple[int, bytes]:
+    def _look_up(self, key: bytes) -> "tuple[int, bytes | bytearray]":
         """Return the position that the record of `key` has or would get, and its encoded value."""
         buffer, position = self.buffer, self._find(key)
         at = self._offsets[position]

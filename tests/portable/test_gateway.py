@@ -14,7 +14,7 @@ from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
-from tests.portable.network import raises
+from tests.portable.network import holding, raises
 from tests.portable.testbed import Testbed
 
 SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": {"lamp": {"component": "switch"}}}
@@ -232,6 +232,26 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
         testbed.until(lambda: testbed.retained("store/1") == str(wanted), 30_000)  # noqa: B023
         assert testbed.leader().raft.term == term
         testbed.run(5000)
+
+
+def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
+    testbed = GatewayTestbed()
+    testbed.request_write("gone", "1")
+    testbed.until(lambda: testbed.retained("store/gone") == "1")
+    store = testbed[testbed.gateway_id()].driver.state_machine
+    get, looked_ms = store.get, []
+    store.get = lambda key: looked_ms.append(testbed.now_ms) or get(key)
+    values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
+    for node in testbed.on():  # more changes than the change log holds
+        holding(values, node.driver.state_machine)
+    testbed.until(lambda: testbed.retained("store/gone") is None)
+    assert all([testbed.retained("store/" + key) == str(values[key]) for key in values])
+    assert max([looked_ms.count(ms) for ms in looked_ms]) <= 5
+    testbed.run(2000)
+    looked_ms.clear()
+    testbed.write(7)
+    testbed.until(lambda: testbed.retained("store/0") == "7")
+    assert len(looked_ms) <= 2, "one write does not start a pass over the store"
 
 
 def test_stale_retained_topics_are_cleared():

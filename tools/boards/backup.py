@@ -67,8 +67,9 @@ def load(path):
 def _from_json(value: object) -> object:
     if value is None:
         raise ValueError("null is not a value: remove the key instead")
-    is_bytes = isinstance(value, dict) and value.keys() == {"bytes"}
-    return bytes.fromhex(value["bytes"]) if is_bytes else value
+    if isinstance(value, dict) and value.keys() == {"bytes"}:
+        return bytes.fromhex(value["bytes"])
+    return value
 
 
 def read(link):

@@ -253,7 +253,7 @@ class LiveWorld(AppWorld):
         wait_ms = STEP_MS
         if leader is not None:
             command = update_command(FIRST_VALUES, expect=dict.fromkeys(FIRST_VALUES))
-            self.nodes[leader].driver.replica.propose(command, lambda *result: None)
+            self.nodes[leader].running.replica.propose(command, lambda *result: None)
             self._wake(self.nodes[leader])
             wait_ms = _RETRY_MS
         self.at(self.now_us + 1000 * wait_ms, self._write_first_values, None)

@@ -169,7 +169,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
             return store, OVERFLOW, None
     if any(store.get(key) != value for key, value in expect.items()):
         return store, MISMATCH, None
-    after = {key: value for key, value in (store | changes).items() if value is not None}
+    after: Values = {key: value for key, value in (store | changes).items() if value is not None}
     size = sum(len(set_command(*item)) - 1 for item in after.items())
     if size > bytes_max or len(after) > bytes_max // BYTES_PER_KEY:
         return store, FULL, None
