@@ -33,7 +33,7 @@ SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed images
 
 .DEFAULT_GOAL := help
-.PHONY: help demo flash viewer web setup test test-all lint sim fuzz shrink explore powercuts mutants \
+.PHONY: help demo flash viewer web setup test test-all lint sim fuzz shrink explore spec powercuts mutants \
 	soak mqtt home-assistant bench ram regen screenshots platforms docs lock images qt clean
 
 help: ## show this list
@@ -81,6 +81,9 @@ shrink: $(VENV)/base.installed ## reduce the failing fuzz run SEED=n to a short 
 
 explore: $(VENV)/base.installed ## visit the states that three nodes can reach, up to STATES=n
 	@$(RIGS) explore $(STATES:%=--states %) $(ARGS)
+
+spec: $(VENV)/base.installed ## check the TLA+ specification, and runs against it; TLA2TOOLS=its jar
+	@$(RIGS) spec $(SEED:%=--seed %) $(ARGS)
 
 powercuts: $(VENV)/base.installed ## cut the power before and during every flash write
 	@$(RIGS) powercuts $(SEEDS:%=--seeds %) $(SEED:%=--first-seed %) $(ARGS)

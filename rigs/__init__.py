@@ -5,6 +5,7 @@ The make targets run them through __main__.py: `python -m rigs --help`.
 virtual/             virtual boards: the firmware in MicroPython processes, and soak tests on them
 mutants/             puts known bugs into the firmware; the tests must detect each
 explore/             visits every state that three cores can reach
+spec/                model-checks spec/*.tla, and validates simulator runs against it
 powercuts.py         cuts the power at every flash operation
 shrink.py            reduces a failing fuzz run to a short scenario
 scenarios.py         finds all scenario files

@@ -101,6 +101,26 @@ def explore(
 
 
 @group.command()
+def spec(
+    parts: Annotated[
+        list[str] | None, typer.Argument(help="Any of: quick thorough guards traces mutants.")
+    ] = None,
+    seed: Annotated[int, typer.Option(min=0, help="The first fuzz seed; 0: a new one.")] = 0,
+    limit: Annotated[int, typer.Option(min=1, help="Seconds for each large search.")] = 300,
+    save: Annotated[bool, typer.Option("--save", help="Keep the results for the docs.")] = False,
+):
+    """Model-check the TLA+ specification, and validate runs of the code against it.
+
+    The last line is a JSON object.
+    """
+    from rigs.spec import campaign
+
+    if not set(parts or ()) <= set(campaign.PARTS):
+        fail("choose from these parts: " + " ".join(campaign.PARTS))
+    report(campaign.run(parts or (), seed or int(time.time()), limit, save, progress))
+
+
+@group.command()
 def mutants(
     only: Annotated[str, typer.Option(help="Only those with this text in their name.")] = "",
 ):

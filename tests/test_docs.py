@@ -22,7 +22,7 @@ from rigs.docs import tables
 
 DOCUMENTS = [*ROOT.glob("*.md"), *sorted((ROOT / "docs").rglob("*.md"))]
 PROTOCOL = tables.PROTOCOL.read_text()
-RULES = re.findall(r"^\| .* \| .* \| `([\w.]+)` \| `(test_\w+)` \|$", PROTOCOL, re.M)
+RULES = re.findall(r"^\| .* \| .* \| `([\w.]+)` \| `(test_\w+)` \|", PROTOCOL, re.M)
 TESTS = "\n".join(p.read_text() for p in (ROOT / "tests").rglob("test_*.py"))
 
 

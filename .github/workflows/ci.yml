@@ -20,6 +20,15 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run
 
+  spec:
+    runs-on: ubuntu-latest  # it has Java
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: make spec ARGS="quick guards traces --limit 30" SEED="$GITHUB_RUN_NUMBER"
+
   home-assistant:
     runs-on: ubuntu-latest
     steps:
@@ -32,7 +41,7 @@ jobs:
 
   release:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [test, home-assistant]
+    needs: [test, spec, home-assistant]
     runs-on: ubuntu-latest
     permissions:
       contents: write

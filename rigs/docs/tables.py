@@ -9,6 +9,7 @@ from raftnow.tools.boards.source import SIZE_MAX
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim import timing
 from raftnow.tools.sim.scenario import Scenario, found
+from rigs.spec import campaign as spec
 
 README = ROOT / "README.md"
 _DOCS = ROOT / "docs"
@@ -16,6 +17,7 @@ PROTOCOL = _DOCS / "protocol.md"
 BENCHMARKS = _DOCS / "benchmarks.md"
 INSIDE = _DOCS / "inside.md"
 FIRST_BOARDS = _DOCS / "first-boards.md"
+SPECIFICATION = _DOCS / "specification.md"
 TEACHING = _DOCS / "teaching.md"
 YOUR_APP = _DOCS / "your-app.md"
 _BEGIN = "<!-- made from the code: %s -->\n"
@@ -62,6 +64,16 @@ def first_boards_tables():
     }
 
 
+def specification_parts():
+    """Return {name: Markdown} for the generated parts of docs/specification.md."""
+    heads = ("bounds", "distinct states", "CPU seconds", "result")
+    return {
+        "searches": markdown(("search", *heads), spec.search_rows("quick", "thorough")),
+        "guards": markdown(("without the guard", *heads), spec.search_rows("guards")),
+        "traces": spec.traces_text(),
+    }
+
+
 def teaching_tables():
     """Return {name: Markdown} for the generated parts of docs/teaching.md."""
     lessons = [Scenario(found(name)) for name in LESSONS]
@@ -80,6 +92,7 @@ DOCUMENTS = {
     PROTOCOL: protocol_tables,
     INSIDE: inside_tables,
     FIRST_BOARDS: first_boards_tables,
+    SPECIFICATION: specification_parts,
     TEACHING: teaching_tables,
     YOUR_APP: your_app_parts,
 }

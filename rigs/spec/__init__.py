@@ -1,0 +1,1 @@
+"""Model checking and trace validation of the specification in spec/ (docs/specification.md)."""

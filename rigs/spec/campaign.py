@@ -1,0 +1,138 @@
+"""`make spec`, and the tables in docs/specification.md."""
+
+import json
+import time
+from collections.abc import Callable, Sequence
+
+from rigs import scenarios
+from rigs.mutants.campaign import catalogue
+from rigs.spec import searches, tlc, validation
+
+RESULTS = tlc.FOLDER / "results.json"
+PARTS = ("quick", "thorough", "guards", "traces", "mutants")
+_FRESH_RUNS = 3
+_MUTANT_SEED = "1"
+# With both mutants, the core allows two leaders in one term. Validation must detect that.
+_TWO_LEADERS = (
+    "a candidate accepts entries while it counts votes",
+    "a candidate's configuration can change undetected",
+)
+# Between them, these take every action that a trace can contain.
+SCENARIOS = [
+    "two_leaders",
+    "sent_entries_replace",
+    "members_in_snapshot",
+    "vote_survives_power_cut",
+]
+
+Progress = Callable[[str], object]
+
+
+def run(parts: Sequence[str], seed: int, limit_s: int, save: bool, progress: Progress) -> dict:
+    """Run some of PARTS or, if there are none, the quick searches and a few traces.
+
+    Args:
+        parts: What to run.
+        seed: The seed of the first fuzz run.
+        limit_s: The time limit of each search that is not expected to end early.
+        save: Whether to update spec/results.json, from which the docs are generated.
+        progress: Called with a line of text for each result.
+
+    Returns:
+        A JSON-serializable report. `ok` is true if nothing is listed in `failed`.
+    """
+    tlc.jar()  # fail early
+    began_s = time.perf_counter()
+    results, failed = {}, []
+
+    def search(group: dict, is_guard: bool, must_violate: bool, limit_s: int) -> dict:
+        rows = {}
+        for name, bounds in group.items():
+            rows[name] = row = searches.search(bounds, {name} if is_guard else set(), limit_s)
+            counterexample = row.pop("counterexample")
+            progress("%s%s: %s" % ("without " * is_guard, name, _verdict(row)))
+            if bool(counterexample) != must_violate:
+                failed.append(name)
+                progress(counterexample or "a violation was expected")
+        return rows
+
+    if "quick" in parts or not parts:
+        results["quick"] = search(searches.QUICK, False, False, 0)
+    if "thorough" in parts:
+        results["thorough"] = search(searches.THOROUGH, False, False, limit_s)
+    if "guards" in parts:
+        results["guards"] = search(searches.NECESSARY, True, True, 0)
+        results["guards"] |= search(searches.NOT_SHOWN, True, False, limit_s)
+    if "traces" in parts or not parts:
+        names = [each.path.stem for each in scenarios.load_all()] if parts else SCENARIOS
+        results["traces"] = _traces(names, seed, failed)
+    if "mutants" in parts:
+        results["mutants"] = _mutants(progress)
+    if save and not failed:
+        RESULTS.write_text(json.dumps(json.loads(RESULTS.read_text()) | results, indent=1) + "\n")
+    report = {"ok": not failed, "failed": failed, "seconds": round(time.perf_counter() - began_s)}
+    report["states"] = sum(
+        row["states"] for part in PARTS[:3] for row in results.get(part, {}).values()
+    )
+    return report | {part: results[part] for part in PARTS[3:] if part in results}
+
+
+def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
+    traces = validation.record(names + [str(seed + n) for n in range(_FRESH_RUNS)])
+    failed += ["run %(run)s: %(error)s" % trace for trace in traces if trace["error"]]
+    sources = {}
+    for mutant in catalogue():
+        sources |= mutant.texts() if mutant.name in _TWO_LEADERS else {}
+    *verdicts, control = validation.validate(traces + validation.record(["two_leaders"], sources))
+    failed += filter(None, verdicts)
+    if "AcceptCatchUp" not in (control or ""):
+        failed.append("the bug that allows two leaders in one term was not detected")
+    events = sum(len(trace["events"]) for trace in traces)
+    return {"scenarios": len(names), "runs": _FRESH_RUNS, "first_seed": seed, "events": events}
+
+
+def _mutants(progress: Progress) -> dict:
+    """Validate, for each mutant of the core, the scenarios that kill it and one fuzz run."""
+    mutants = [m for m in catalogue() if any(file.startswith("raft/") for file, _, _ in m.changes)]
+    traces: dict[str, dict] = {}  # by their events, because many mutants do not affect a run
+    keys = {}
+    for mutant in mutants:
+        progress("recording: " + mutant.name)
+        runs = [killer for killer in mutant.killers if ":" not in killer] + [_MUTANT_SEED]
+        recorded = {str(t["events"]): t for t in validation.record(runs, mutant.texts())}
+        keys[mutant.name] = list(recorded)
+        traces |= recorded
+    verdicts = dict(zip(traces, validation.validate(list(traces.values())), strict=True))
+    detected = [name for name in keys if any(verdicts[key] for key in keys[name])]
+    return {"mutants": len(mutants), "detected": detected}
+
+
+def _verdict(row: dict) -> str:
+    if row["violated"]:
+        return "`%s` is violated" % row["violated"]
+    return "no violation" + ("" if row["complete"] else " before the time limit: **incomplete**")
+
+
+def search_rows(*parts: str) -> list[tuple]:
+    """Return (name, bounds, states, CPU seconds, result) for the saved searches of `parts`."""
+    saved = json.loads(RESULTS.read_text())
+    return [
+        (name, row["bounds"], format(row["states"], ","), row["cpu_s"], _verdict(row))
+        for part in parts
+        for name, row in saved[part].items()
+    ]
+
+
+def traces_text() -> str:
+    """Return the saved results of trace validation, as Markdown."""
+    saved = json.loads(RESULTS.read_text())
+    text = ""
+    if "traces" in saved:
+        text += "All %(events)d events of %(scenarios)d scenarios and %(runs)d fuzz runs"
+        text = (text + " (from seed %(first_seed)d) were accepted.\n\n") % saved["traces"]
+    if "mutants" not in saved:
+        return text + "The mutants have not been counted yet.\n"
+    detected = saved["mutants"]["detected"]
+    text += "Trace validation alone detects %d of the core's %d mutants:\n\n"
+    text %= len(detected), saved["mutants"]["mutants"]
+    return text + "".join("- %s\n" % name for name in detected)

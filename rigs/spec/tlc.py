@@ -1,0 +1,90 @@
+"""Find and run TLC, the TLA+ model checker."""
+
+import hashlib
+import os
+import pathlib
+import shutil
+import subprocess
+import tempfile
+import urllib.request
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.build import ROOT
+
+FOLDER = ROOT / "spec"
+URL = "https://github.com/tlaplus/tlaplus/releases/download/v1.7.4/tla2tools.jar"
+_SHA256 = "936a262061c914694dfd669a543be24573c45d5aa0ff20a8b96b23d01e050e88"
+_DOWNLOADED = ROOT / "build" / "tla2tools.jar"
+_ADVICE = "Download %s, and run 'make spec TLA2TOOLS=path/to/tla2tools.jar'" % URL
+
+
+class Raw(str):
+    """TLA+ source text, which `literal` does not quote."""
+
+
+def jar() -> pathlib.Path:
+    """Return the file that TLA2TOOLS names, or else the official release, downloaded once.
+
+    Raises:
+        UserError: There is no such file, or the download failed.
+    """
+    if given := os.environ.get("TLA2TOOLS"):
+        if not os.path.isfile(given):
+            raise UserError("TLA2TOOLS is %s, which is not a file. %s" % (given, _ADVICE))
+        return pathlib.Path(given).resolve()
+    if not _DOWNLOADED.exists():
+        try:
+            with urllib.request.urlopen(URL, timeout=60) as response:
+                data = response.read()
+        except OSError as error:
+            raise UserError("cannot download TLC (%s). %s" % (error, _ADVICE)) from error
+        if hashlib.sha256(data).hexdigest() != _SHA256:
+            raise UserError("the download of TLC has the wrong SHA-256. " + _ADVICE)
+        _DOWNLOADED.parent.mkdir(exist_ok=True)
+        _DOWNLOADED.write_bytes(data)
+    return _DOWNLOADED
+
+
+def literal(value: object) -> str:
+    """Return `value` in TLA+. Dicts are records, and lists and tuples are sequences."""
+    if isinstance(value, bool):
+        return str(value).upper()
+    if isinstance(value, dict):
+        return "[%s]" % ", ".join("%s |-> %s" % (k, literal(v)) for k, v in value.items())
+    if isinstance(value, set | frozenset):
+        return "{%s}" % ", ".join(sorted(map(literal, value)))
+    if isinstance(value, list | tuple):
+        return "<<%s>>" % ", ".join(map(literal, value))
+    return '"%s"' % value if type(value) is str else str(value)
+
+
+def run(module: str, constants: dict, config: str, definitions: str = "", limit_s: int = 0) -> str:
+    """Run TLC with one worker, and return its output.
+
+    Args:
+        module: The name of a module in spec/.
+        constants: The values of its constants.
+        config: The rest of TLC's configuration file.
+        definitions: Further TLA+ text that `constants` and `config` refer to.
+        limit_s: Stop the search after this many seconds. 0: never.
+
+    Raises:
+        UserError: Java or TLC is missing.
+    """
+    if shutil.which("java") is None:
+        raise UserError("TLC needs Java 11 or later: install default-jre-headless, for example")
+    lines = ["---- MODULE Model ----", "EXTENDS %s, TLC" % module, definitions]
+    lines += ["The%s == %s" % (name, literal(value)) for name, value in constants.items()]
+    config += "\nCONSTANTS " + " ".join("%s <- The%s" % (name, name) for name in constants)
+    with tempfile.TemporaryDirectory() as name:
+        folder = pathlib.Path(name)
+        shutil.copytree(FOLDER, folder, dirs_exist_ok=True)
+        (folder / "Model.tla").write_text("\n".join([*lines, "===="]))
+        (folder / "Model.cfg").write_text(config)
+        command = ["java", "-Xmx4g", "-Xss64m", "-XX:+UseParallelGC", "-XX:ParallelGCThreads=1"]
+        # With its own home, TLC finds no consent to send usage statistics.
+        command += ["-Duser.home=" + name, "-Djava.io.tmpdir=" + name]
+        command += ["-Dtlc2.TLC.stopAfter=%d" % limit_s, "-cp", str(jar()), "tlc2.TLC"]
+        command += ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0", "Model"]
+        done = subprocess.run(command, cwd=folder, capture_output=True, text=True)
+    return done.stdout + done.stderr

@@ -1,0 +1,222 @@
+"""Record simulator runs as events for spec/Traced.tla: `python -m rigs.spec.trace RUN...`.
+
+A run is a scenario's name, or a fuzz seed. Standard input is JSON, {"raft/core.py": its mutated
+source} or {}. The output is one line of JSON per run. The core has no hooks: this process wraps the
+few functions that change a node's state. The simulator's own checker is switched off, so that a
+violation is found by the specification alone.
+"""
+
+import json
+import signal
+import sys
+from unittest import mock
+
+from raftnow.tools.sim.mutants import MutatedSources
+
+_FAULTS_S = 10
+_NODES = 5
+_LIMIT_S = 60  # of CPU time per run; only a mutant that hangs needs that long
+
+
+class CoreTracer:
+    """The events of the current run. Creating one wraps the core for the rest of the process."""
+
+    def __init__(self) -> None:
+        from raftnow.raft import catch_up, core, membership, replication
+        from raftnow.raft import message as codes
+
+        self._codes = codes
+        self._roles = {codes.LEADER: "leader", codes.CANDIDATE: "candidate"}
+        self._decode = membership.decode
+        self.begin()
+        raft = core.Raft
+        for owner, name, hook in (
+            (raft, "start", self._start),
+            (raft, "step", self._step),
+            (raft, "become_follower", self._step_down),
+            (raft, "become_pre_candidate", self._step_down),
+            (raft, "vote_for", self._vote_for),
+            (raft, "append_as_leader", self._append_as_leader),
+            (raft, "install", self._install),
+            (raft, "commit", self._commit),
+            (raft, "commit_if_majority", self._commit_if_majority),
+            (raft, "saved", self._saved),
+            (raft, "send", self._send),
+            (replication, "append_entries", self._accept_entries),
+            (catch_up, "append_entries", self._accept_catch_up),
+        ):
+            setattr(owner, name, _wrapped(getattr(owner, name), hook))
+
+    def begin(self) -> None:
+        """Start a new run."""
+        self.events: list[dict] = []
+        self.voters: list[int] = []
+        self._last: dict[int, list] = {}  # identity -> its state after its last event
+        self._started: set = set()  # cores; before its start, a core is still being restored
+        self._sent: set[str] = set()
+        self._matched: dict[int, int] = {}  # identity -> its `matched` in the specification
+
+    def _state(self, raft) -> list:
+        role = self._roles.get(raft.role, "follower")
+        last = [raft.log.last_term, raft.log.last_index]
+        return [raft.term, raft.vote, role, raft.commit_index, last]
+
+    def _note(self, raft, action: str, after: list | None = None, **details) -> None:
+        self._last[raft.identity] = after = after or self._state(raft)
+        self.events.append({"action": action, "node": raft.identity, "after": after, **details})
+        if action in ("Restart", "UpdateTerm", "Campaign"):
+            self._matched[raft.identity] = 0
+
+    def _note_entries(self, raft, prev: int, last: int, after: list | None = None) -> None:
+        """Note an AppendEntries, unless it changes nothing, like most heartbeats."""
+        matched = self._matched[raft.identity]
+        if last > matched or self._state(raft) != self._last[raft.identity]:
+            self._note(raft, "AcceptEntries", after, prev=prev, last=last)
+            self._matched[raft.identity] = max(matched, last)
+
+    # Each hook is a generator: the wrapped function runs at its `yield`, which returns its result.
+
+    def _start(self, raft, *_):
+        self.voters = self.voters or list(raft.configuration.voters)
+        if raft.identity not in self._last and raft.term:
+            terms = [raft.log.term_at(n + 1) for n in range(raft.log.last_index)]
+            self._note(raft, "Preload", terms=terms)
+        self._note(raft, "Restart")
+        self._started.add(raft)
+        yield
+
+    def _step(self, raft, message, *_):
+        self._message = message
+        yield
+        matched = raft.ack_state.matched_index
+        if self._matched[raft.identity] < matched <= raft.log.base_index:
+            self._note_entries(raft, matched, matched)  # the snapshot covers the whole frame
+
+    def _step_down(self, raft, *_):
+        term, role = raft.term, raft.role
+        yield
+        if raft.term != term:
+            self._note(raft, "UpdateTerm")
+        elif role in self._roles:
+            self._note(raft, "StepDown")
+
+    def _vote_for(self, raft, peer):
+        yield
+        self._note(raft, "Campaign" if peer == raft.identity else "GrantVote")
+
+    def _append_as_leader(self, raft, kind, data):
+        yield
+        if self._last[raft.identity][2] != "leader":
+            self._note(raft, "BecomeLeader")
+        elif kind == self._codes.CONFIGURATION:
+            self._note(raft, "ChangeVoters", voters=self._decode(data).voters)
+        else:
+            self._note(raft, "Propose")
+
+    def _accept_entries(self, raft, prev, *_):
+        self._note_entries(raft, prev, (yield))
+
+    def _accept_catch_up(self, raft, prev, *_):
+        last = yield
+        theirs = [self._message.last_term, self._message.last_index]
+        self._note(raft, "AcceptCatchUp", prev=prev, last=last, theirs=theirs)
+        if raft.ack_state.matched_index < self._matched[raft.identity]:
+            self._matched[raft.identity] = 0
+
+    def _install(self, raft, snapshot):
+        commit_index = raft.commit_index
+        yield
+        after = self._state(raft)
+        after[3] = commit_index
+        self._note_entries(raft, 0, snapshot.index, after)
+        self._note(raft, "LearnCommit")
+
+    def _commit(self, raft, *_):
+        commit_index = raft.commit_index
+        yield
+        if raft.commit_index != commit_index and raft in self._started:
+            self._note(raft, "LearnCommit")
+
+    def _commit_if_majority(self, raft, *_):
+        if (yield):
+            is_leader = raft.role == self._codes.LEADER
+            self._note(raft, "LeaderCommit" if is_leader else "OverheardCommit")
+
+    def _saved(self, raft):
+        self._note(raft, "Persist")
+        yield
+
+    def _send(self, raft, send):
+        def note_and_send(message):
+            if claim := self._claim(message):
+                event = {"action": "Send", "node": raft.identity, "term": message.term, **claim}
+                if repr(event) not in self._sent:
+                    self._sent.add(repr(event))
+                    self.events.append(event)
+            send(message)
+
+        yield (note_and_send,)
+
+    def _claim(self, message) -> dict | None:
+        """Return what `message` asserts about its sender, if safety depends on it."""
+        codes = self._codes
+        if message.type == codes.ACK and message.flags & codes.SUCCESS and message.index:
+            return {"type": "Ack", "index": message.index}
+        if message.type == codes.VOTE and message.flags == codes.GRANTED:
+            return {"type": "Vote", "dst": codes.identity(message.dst, message.dst_incarnation)}
+        if message.type == codes.VOTE_REQUEST and not message.flags & codes.PRE_VOTE:
+            return {"type": "RequestVote", "last": [message.last_term, message.last_index]}
+        if message.type == codes.APPEND:
+            index, commit = message.durable_index, message.commit_index
+            return {"type": "AppendEntries", "index": index, "commit": commit}
+        return None
+
+
+def _wrapped(function, hook):
+    """Return `function` with the generator `hook` around it, which may yield other arguments."""
+
+    def wrapper(raft, *arguments):
+        steps = hook(raft, *arguments)
+        result = function(raft, *(next(steps) or arguments))
+        try:
+            steps.send(result)
+        except StopIteration:
+            pass
+        return result
+
+    return wrapper
+
+
+def _play(run: str) -> None:
+    from raftnow.tools.sim import campaign, faults
+    from rigs import scenarios
+
+    if run.isdigit():
+        world, _ = campaign.prepare(int(run), _NODES, _FAULTS_S)
+        world.run_until(_FAULTS_S * 1000)
+        faults.settle(world)
+    else:
+        scenarios.named(run).played()
+
+
+def main() -> None:
+    sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
+    from raftnow.tools.sim.checks import Checks
+
+    mock.patch.object(Checks, "broken", lambda *_: None).start()
+    signal.signal(signal.SIGPROF, signal.default_int_handler)
+    tracer = CoreTracer()
+    for run in sys.argv[1:]:
+        tracer.begin()
+        signal.setitimer(signal.ITIMER_PROF, _LIMIT_S)
+        error = None
+        try:
+            _play(run)
+        except (Exception, KeyboardInterrupt) as failure:  # the events until then still count
+            error = repr(failure)[:200]
+        events = [*tracer.events, {"action": "End"}]
+        print(json.dumps({"run": run, "voters": tracer.voters, "events": events, "error": error}))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,57 @@
+"""Trace validation: record runs of the real code, and check them against spec/Traced.tla."""
+
+import json
+import re
+import subprocess
+import sys
+
+from raftnow.tools.build import ROOT
+from rigs.spec import tlc
+
+_EVENTS_PER_START = 20_000  # bounds the size of the module that TLC has to parse
+
+
+def record(runs: list[str], sources: dict[str, str] | None = None) -> list[dict]:
+    """Return the trace of each run, with `sources` in place of the real ones (rigs.spec.trace)."""
+    command = [sys.executable, "-m", "rigs.spec.trace", *runs]
+    output = subprocess.check_output(command, input=json.dumps(sources or {}), cwd=ROOT, text=True)
+    return [json.loads(line) for line in output.splitlines()]
+
+
+def validate(traces: list[dict]) -> list[str | None]:
+    """Return, for each trace, a description of the first event that is not allowed, or None."""
+    batches: dict[frozenset, list[list[int]]] = {}  # the initial voters are a constant of TLC
+    for number, trace in enumerate(traces):
+        alike = batches.setdefault(frozenset(trace["voters"]), [[]])
+        if sum(len(traces[n]["events"]) for n in alike[-1]) > _EVENTS_PER_START:
+            alike.append([])
+        alike[-1].append(number)
+    verdicts: list[str | None] = [None] * len(traces)
+    for voters, alike in batches.items():
+        for batch in alike:
+            counts = _accepted(voters, [traces[n]["events"] for n in batch])
+            for number, count in zip(batch, counts, strict=True):
+                run, events = traces[number]["run"], traces[number]["events"]
+                if count < len(events):
+                    verdicts[number] = "run %s, event %d: %s" % (run, count + 1, events[count])
+    return verdicts
+
+
+def _accepted(voters: frozenset, runs: list[list[dict]]) -> list[int]:
+    """Return how many events of each run the specification allows."""
+    constants = {
+        "Node": voters | {event["node"] for events in runs for event in events[:-1]},
+        "Nobody": 0,
+        "InitialVoters": voters,
+        "SlowWrites": True,
+        "Disabled": set(),
+        "Traces": [
+            [e | {"voters": set(e["voters"])} if "voters" in e else e for e in events]
+            for events in runs
+        ],
+    }
+    output = tlc.run("Traced", constants, "INIT TraceInit NEXT TraceNext VIEW Position")
+    if "No error has been found" not in output:
+        raise RuntimeError("TLC failed:\n" + output[max(0, output.find("Error")) :][:3000])
+    counts = dict(re.findall(r'<<"accepted", (\d+), (\d+)>>', output))
+    return [int(counts.get(str(number + 1), 0)) for number in range(len(runs))]
