@@ -297,7 +297,7 @@ def write_and_read(demo):
         (("set", "2", "22.0"), "committed as entry"),
         (("add", "2", "-26"), "committed as entry"),
         (("set", "2", "ON"), "value must be an integer, like the current value (-4), not “ON”"),
-        (("set", "k" * 33, "1"), "a string of 1 to 32 bytes"),
+        (("set", "k" * 33, "1"), "must have 1 to 32 bytes"),
         (("delete", "x"), "committed as entry"),
     ):
         done = raftnow(demo, *words)
