@@ -12,7 +12,7 @@ except ImportError:
 from raftnow.firmware.cluster_clock import ClusterClock
 from raftnow.raft.core import Raft
 from raftnow.raft.message import LINEARIZABLE
-from raftnow.raft.proposals import Proposals
+from raftnow.raft.proposals import PendingCommand, Proposals
 from raftnow.raft.reads import ReadQueue
 
 
@@ -47,17 +47,17 @@ class Replica:
         return self.raft
 
     def propose(
-        self, command: bytes, answer: Callable[[int, int, int], object], fence: bytes = b""
-    ) -> None:
-        """Propose `command` for the log.
+        self, command: bytes, answer: Callable[[int, int, int, int], object], fence: bytes = b""
+    ) -> PendingCommand | None:
+        """Propose `command` for the log, and return what `Proposals.propose` does.
 
         Args:
             command: The encoded state machine command.
-            answer: `answer(code, index, term)` is called exactly once with the result.
+            answer: `answer(code, index, term, output)` is called exactly once with the result.
             fence: See raft.proposals.Proposals.propose.
         """
         self.for_update().set_time(self.now_ms())
-        self.proposals.propose(command, answer, fence)
+        return self.proposals.propose(command, answer, fence)
 
     def read(self, done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
         """Start a read of the state machine.

@@ -67,7 +67,7 @@ class Requests:
             return  # nodes expect no reply, and repeat their request if necessary
         if code == codes.ACCEPTED:
             self._accepted = requester
-        self._replica.proposals.send_result(requester, code, 0, 0)
+        self._replica.proposals.send_result(requester, code)
 
     def _handle(self, message):
         """Execute the request and return its result code. Only the leader changes the cluster."""
@@ -126,7 +126,7 @@ class Requests:
             if code == codes.COMMITTED:
                 self._send_status(dst, request, part, offset, replica.raft.now_ms)
             else:
-                replica.proposals.send_result(requester, code, 0, 0)
+                replica.proposals.send_result(requester, code)
 
         replica.reads.begin(done, message.level, requester)
 

@@ -7,7 +7,7 @@ The core calls the `StateMachine` directly, but never `Storage` or `Radio`. The 
 in the order that `raft.core` prescribes. Raft's guarantees depend on the contracts below.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from raftnow.raft.log import Log
@@ -21,6 +21,12 @@ Member = tuple[int, int, int, int]
 
 Requester = tuple[int, int, int, int]
 """The sender of a request, and which request it is: (id, incarnation, epoch, request number)."""
+
+Answer = Callable[[int, int, int, int], object]
+"""Receives the result of a command: (result code, log index, term, `StateMachine.output`).
+
+Index and term identify the log entry, and are 0 if they are unknown.
+"""
 
 Fields = Sequence[tuple[str, str, str]]
 """The fields of a frame, in wire order: (name, format, description)."""
@@ -36,6 +42,12 @@ class StateMachine(Protocol):
     It must be deterministic: the same commands in the same order give the same results, snapshots
     and digests, on every node and with every firmware version. So it must not depend on clocks,
     random numbers, files or dict order.
+    """
+
+    output: int
+    """What the last command that was COMMITTED returns to its client: a signed 32-bit integer.
+
+    The client's session keeps it, so a retried command gets the same output (thesis 6.3).
     """
 
     def apply(self, command: bytes, /) -> int:

@@ -5,7 +5,8 @@
     fence      field u8, value u32; present if bit 0x80 of `waiting` is set
     metadata   five fields of u32, initially 0
     snapshot   metadata, then per session, oldest first: id u32, client name, oldest u32, used u32,
-               count u8, then per cached result: slot u8, result u8, index u32
+               count u8, then that many results from number `oldest` on
+    result     code u8 (0: not applied yet), index u32, output i32
 
 A log entry opens a session, and that entry's index is the session id. So ids are never reused, and
 a command of an evicted session cannot be mistaken for one of a newer session. A client numbers its
@@ -48,9 +49,11 @@ HEAD_SIZE = const(9)
 CLIENT_SIZE = const(7)
 _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
-_RESULT = const(5)
+_RESULT = const(9)
+_NOT_APPLIED = bytes(_RESULT)
 _METADATA_SIZE = const(20)
-_RECORD = const(20)  # bytes per session in a snapshot, excluding its results
+_RECORD_FORMAT = "<I7sIIB"  # a session in a snapshot, excluding its results
+_RECORD = const(20)
 
 
 def client_name(src: int, incarnation: int, epoch: int) -> bytes:
@@ -108,9 +111,8 @@ def commands_entry(
 class _Session:
     """One client's session, with its cached results.
 
-    Invariants: `id <= used`, and `oldest` never decreases. `results` is a ring buffer of (code u8,
-    index u32) for the commands `oldest` to `oldest + WINDOW - 1`, where code 0 means not applied
-    yet.
+    Invariants: `id <= used`, and `oldest` never decreases. `results` holds at most WINDOW results,
+    from number `oldest` on. It grows only as far as the client has commands outstanding at once.
     """
 
     def __init__(self, number: int, client: bytes) -> None:
@@ -118,23 +120,25 @@ class _Session:
         self.client = client
         self.oldest = 1  # results of lower sequence numbers have been discarded
         self.used = number  # the log index of its latest entry, for LRU eviction
-        self.results = bytearray(_RESULT * WINDOW)
+        self.results = bytearray()
 
-    def result(self, sequence: int) -> tuple[int, int]:
-        """Return a command's (result code, log index). See `Sessions.result`."""
+    def result(self, sequence: int) -> tuple[int, int, int]:
+        """Return a command's (result code, log index, output). See `Sessions.result`."""
         if sequence < self.oldest:
-            return INDETERMINATE, 0
-        at = sequence % WINDOW * _RESULT
-        if sequence >= self.oldest + WINDOW or not self.results[at]:
-            return 0, 0
-        return unpack_from("<BI", self.results, at)
+            return INDETERMINATE, 0, 0
+        at = (sequence - self.oldest) * _RESULT
+        return unpack_from("<BIi", self.results, at) if at < len(self.results) else (0, 0, 0)
+
+    def remember(self, sequence: int, code: int, index: int, output: int) -> None:
+        at = (sequence - self.oldest) * _RESULT
+        while len(self.results) <= at:
+            self.results.extend(_NOT_APPLIED)
+        pack_into("<BIi", self.results, at, code, index, output)
 
     def forget_below(self, oldest: int) -> None:
-        while self.oldest < oldest:
-            self.results[self.oldest % WINDOW * _RESULT] = 0
-            self.oldest += 1
-            if oldest - self.oldest > WINDOW:
-                self.oldest = oldest - WINDOW
+        if oldest > self.oldest:
+            self.results[: min(oldest - self.oldest, WINDOW) * _RESULT] = b""
+            self.oldest = oldest
 
 
 class Sessions:
@@ -187,14 +191,15 @@ class Sessions:
         while at < size and sequence < last:
             begin = at + 1
             at = begin + data[at]
-            code, _ = session.result(sequence)
+            code = session.result(sequence)[0]
             if code == 0:
                 code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
-                pack_into("<BI", session.results, sequence % WINDOW * _RESULT, code, index)
+                output = self.state_machine.output if code == COMMITTED else 0
+                session.remember(sequence, code, index, output)
             sequence += 1
         return code
 
-    def result(self, number: int, sequence: int) -> tuple[int, int]:
+    def result(self, number: int, sequence: int) -> tuple[int, int, int]:
         """Look up the result of a command.
 
         Args:
@@ -202,12 +207,13 @@ class Sessions:
             sequence: The command's sequence number.
 
         Returns:
-            (result code, log index) if the result is cached. (0, 0) if the command has not been
-            applied yet, (INDETERMINATE, 0) if the client no longer awaits the result and it was
-            discarded, and (NO_SESSION, 0) if the session is not open.
+            (result code, log index, the state machine's output) if the result is cached. Otherwise
+            index and output are 0, and the code is 0 if the command has not been applied yet,
+            INDETERMINATE if the client no longer awaits the result and it was discarded, or
+            NO_SESSION if the session is not open.
         """
         session = self._find(number)
-        return (NO_SESSION, 0) if session is None else session.result(sequence)
+        return (NO_SESSION, 0, 0) if session is None else session.result(sequence)
 
     def session_of(self, client: bytes) -> int:
         """Return the id of the open session of `client` (see `client_name`), or 0 if none."""
@@ -242,17 +248,11 @@ class Sessions:
         """Serialize the cluster metadata and the session table."""
         parts = []
         for session in self._open:
-            record = bytearray(_RECORD)
-            pack_into("<I", record, 0, session.id)
-            record[4:11] = session.client
-            pack_into("<II", record, 11, session.oldest, session.used)
-            results = session.results
-            for slot in range(WINDOW):
-                at = slot * _RESULT
-                if results[at]:
-                    record[19] += 1
-                    record += bytes([slot]) + results[at : at + _RESULT]
-            parts.append(record)
+            count = len(session.results) // _RESULT
+            head = pack(
+                _RECORD_FORMAT, session.id, session.client, session.oldest, session.used, count
+            )
+            parts.append(head + session.results)
         return metadata_entry(self.metadata) + b"".join(parts)
 
     def restore(self, data: bytes, state: bytes) -> None:
@@ -272,14 +272,13 @@ class Sessions:
         while at < len(data):
             end = at + _RECORD
             if end <= len(data):
-                end += data[end - 1] * (1 + _RESULT)
-            if end > len(data) or len(sessions) == SESSIONS_MAX:
+                end += data[end - 1] * _RESULT
+            if end > len(data) or data[at + _RECORD - 1] > WINDOW or len(sessions) == SESSIONS_MAX:
                 raise ValueError("invalid session table at byte %d" % at)
-            session = _Session(unpack_from("<I", data, at)[0], bytes(data[at + 4 : at + 11]))
-            session.oldest, session.used = unpack_from("<II", data, at + 11)
-            for result in range(at + _RECORD, end, 1 + _RESULT):
-                offset = data[result] % WINDOW * _RESULT
-                session.results[offset : offset + _RESULT] = data[result + 1 : result + 1 + _RESULT]
+            number, client, oldest, used, _ = unpack_from(_RECORD_FORMAT, data, at)
+            session = _Session(number, client)
+            session.oldest, session.used = oldest, used
+            session.results.extend(data[at + _RECORD : end])
             sessions.append(session)
             at = end
         self.state_machine.restore(state)

@@ -128,7 +128,7 @@ class GatewayWriter:
         self.result = None
         self._replica.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
 
-    def _on_result(self, code: int, index: int, term: int) -> None:
+    def _on_result(self, code: int, index: int, term: int, output: int) -> None:
         self.result = code
 
 

@@ -180,6 +180,7 @@ class KeyValueStore:
         keys_max: The maximum number of keys, a ninth of `bytes_max`.
         buffer: The snapshot itself. Only read it, and keep no memoryview of it.
         change_log: The keys that changed most recently.
+        output: The sum that the last command produced if it was an ADD, otherwise 0.
     """
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
@@ -191,6 +192,7 @@ class KeyValueStore:
         self._offsets = array("H", bytes(2 * (self.keys_max + 1)))  # of each record, and the end
         self._offsets[1:] = array("H")
         self.change_log = ChangeLog()
+        self.output = 0
 
     def get(self, key: "Key") -> "Value | None":
         """Return the value of `key`, or None if it is missing. Raises as `set_command` does."""
@@ -251,6 +253,7 @@ class KeyValueStore:
         clauses = parse(command)
         if clauses is None:
             return BAD_COMMAND
+        self.output = 0
         writes = []
         size, count = len(self.buffer), len(self._offsets) - 1
         for op, key, value in clauses:
@@ -268,6 +271,7 @@ class KeyValueStore:
                     value = encode_value(total + delta)
                 except ValueError:
                     return OVERFLOW
+                self.output = total + delta
             if value != present:
                 record = b"" if value == ABSENT else pack("B", len(key)) + key + value
                 replaced = 0 if present == ABSENT else 1 + len(key) + len(present)

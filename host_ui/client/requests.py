@@ -53,6 +53,7 @@ class Command:
     # The payload of a FAULT; `operation` is then the fault's kind (firmware.faults).
     fault: bytes | None = None
     code: int = 0  # code of the last RESULT
+    output: int = 0  # of a committed write: for `add`, the sum that it produced
     session: int = 0  # 0 until it is assigned to a session
     sequence: int = 0  # its sequence number in that session
     copies: int = 0  # number of transmissions

@@ -144,7 +144,7 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
             took_ms.append(None)
             position = len(took_ms) - 1
 
-            def answer(code, index, term):
+            def answer(code, index, term, output):
                 assert code == COMMITTED
                 took_ms[position] = testbed.now_ms - asked_ms
 

@@ -8,7 +8,7 @@ from raftnow.collector import protocol
 from raftnow.firmware.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.membership.peers import echo, find_echo
 from raftnow.firmware.radio.airtime import FAR, airtime_us
-from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.reads import TURNS
@@ -360,6 +360,14 @@ def test_final_result_codes_finish_the_command(code, state):
     command = client.set(3, 500, 1, 0)
     client.datagram(result(node, client, command, code), 10)
     assert command.state == state and command.text
+
+
+def test_result_carries_the_output_of_the_command():
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    command = client.change(3, add_command("ticket", -2), 0)
+    client.datagram(result(node, client, command, COMMITTED, 7, 1, data=b"\xfe\xff\xff\xff"), 10)
+    assert command.state == requests.DONE and command.output == -2
 
 
 @pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])

@@ -129,6 +129,7 @@ class Network:
         self.decoder = Codec(1, SecretRing(SECRET), 0, 1, 1)
         self.cut = set()  # (src, dst) links that drop all frames
         self.sent_results = []  # (request, code, index) of each RESULT
+        self.sent_outputs = []  # and its payload
         for node_id in self.voters:
             self._start_member(node_id, None)
 
@@ -184,6 +185,7 @@ class Network:
                 message.ack_mask = (1 << len(self[src].configuration.members)) - 1
         elif message.type == RESULT:
             self.sent_results.append((message.request, message.code, message.index))
+            self.sent_outputs.append(message.data)
         frame = bytes(buf[: self.members[src].codec.encode(message, buf)])
         for dst in self.voters:
             if dst == src or (src, dst) in self.cut:

@@ -25,7 +25,7 @@ CLIENT = client_name(CLIENT_ID, 7, 1)
 
 
 def propose(network, node_id, command, fence=b""):
-    """Propose at `node_id`, and return a list that later receives (code, index, term)."""
+    """Propose at `node_id`, and return a list that later receives (code, index, term, output)."""
     answers = []
     network.members[node_id].proposals.propose(
         command, lambda *answer: answers.append(answer), fence
@@ -56,7 +56,7 @@ def test_any_node_accepts_proposals():
         answers = propose(network, node_id, set_command(2, 30 + node_id))
         network.settle()
         network.replicate(1)
-        assert answers == [(COMMITTED,) + last_of(network, 1)]
+        assert answers == [(COMMITTED,) + last_of(network, 1) + (0,)]
         assert network[3].state_machine.get(2) == 30 + node_id
 
 
@@ -74,7 +74,7 @@ def test_fence_affects_only_its_own_command():
 
 def test_fence_counts_towards_the_size_of_a_command():
     answers = propose(with_leader(), 1, bytes(COMMAND_MAX), metadata_fence(0, 0))
-    assert answers == [(BAD_COMMAND, 0, 0)]
+    assert answers == [(BAD_COMMAND, 0, 0, 0)]
 
 
 def test_the_first_command_of_a_node_opens_its_session():
@@ -82,12 +82,12 @@ def test_the_first_command_of_a_node_opens_its_session():
     network.elect(1)
     answers = propose(network, 3, set_command(2, 34))
     network.run_heartbeats(1, 6)
-    assert answers == [(COMMITTED, 3, 1)]
+    assert answers == [(COMMITTED, 3, 1, 0)]
     kinds = [entry[1] for entry in network.entries(1)]
     assert kinds[1:] == [OPEN_SESSION, SESSION_COMMAND]
     answers = propose(network, 3, set_command(2, 35))
     network.run_heartbeats(1)
-    assert answers == [(COMMITTED, 4, 1)]
+    assert answers == [(COMMITTED, 4, 1, 0)]
 
 
 def test_command_is_numbered_only_once_its_session_is_applied():
@@ -101,7 +101,7 @@ def test_command_is_numbered_only_once_its_session_is_applied():
     assert kinds[1:] == [OPEN_SESSION] and network[1].commit_index == 1
     network.replicate(1)
     network.replicate(1)
-    assert answers == [(COMMITTED, 3, 1)] and network[3].state_machine.get(2) == 34
+    assert answers == [(COMMITTED, 3, 1, 0)] and network[3].state_machine.get(2) == 34
 
 
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
@@ -151,7 +151,7 @@ def test_proposal_without_a_leader_is_rejected():
     assert answers == []
     network[2].election_at_ms = 1 << 29
     network.tick(network[2].settings.proposal_ms, [2])
-    assert answers == [(NO_LEADER, 0, 0)] and network[2].log.last_index == 0
+    assert answers == [(NO_LEADER, 0, 0, 0)] and network[2].log.last_index == 0
 
 
 def test_proposal_is_retried_across_leaders_and_applied_once():
@@ -193,11 +193,44 @@ def test_result_is_delivered_by_a_snapshot_that_covers_the_entry():
     assert network[3].state_machine.get(0) == 1
 
 
+def test_each_command_of_a_batch_gets_its_own_output():
+    network = with_leader()
+    answers = [propose(network, node_id, add_command("ticket", 1)) for node_id in (2, 2, 2, 3)]
+    network.run_heartbeats(1, 8)
+    assert sorted([one[0][3] for one in answers]) == [1, 2, 3, 4]
+
+
+def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
+    network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
+    answers = propose(network, 3, add_command("ticket", -7))
+    network.deliver(1, network.frames.pop(0)[2])
+    network.frames.clear()
+    network.isolate(3)
+    for _ in range(40):
+        network.write(1, add_command("ticket", 1))
+    network.cut = set()
+    network.run_heartbeats(1, 30)
+    assert network[3].snapshot.index > 20 and [(a[0], a[3]) for a in answers] == [(COMMITTED, -7)]
+
+
+def test_cancelled_command_that_was_not_sent_is_never_applied():
+    network = Network()
+    answers = []
+    proposals = network.members[2].proposals
+    pending = proposals.propose(set_command("cancelled", 1), lambda code, *_: answers.append(code))
+    kept = propose(network, 2, set_command("kept", 1))
+    pending.cancel()
+    network.elect(1)
+    network.run_heartbeats(1, 8)
+    assert kept[0][0] == COMMITTED and answers == [NO_LEADER]
+    assert network[1].state_machine.get("cancelled") is None
+
+
 def test_too_many_at_once_is_busy():
     network = with_leader()
     network.cut = {(2, 1)}
     answers = [propose(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
-    assert answers[-1] == [(BUSY, 0, 0)] and answers[0] == []
+    assert answers[-1] == [(BUSY, 0, 0, 0)] and answers[0] == []
 
 
 # Client sessions.
@@ -241,6 +274,18 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
     proposals.on_forward(forward(77, command))
     assert results(network, 1) == [(77, COMMITTED, last + 1)] * 2
     assert network[1].log.last_index == last + 1
+
+
+def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
+    network = with_leader()
+    command = commands_entry(opened(network), 1, 0, add_command("ticket", 5))
+    network.members[1].proposals.on_forward(forward(77, command))
+    network.replicate(1)
+    network.write(1, add_command("ticket", 1))
+    for node_id in (1, 2):
+        network.members[node_id].proposals.on_forward(forward(77, command))
+        network.flush(node_id)
+    assert network.sent_outputs[-3:] == [b"\x05\0\0\0"] * 3
 
 
 def test_command_of_an_evicted_session_is_rejected_and_never_applied():
@@ -400,7 +445,7 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     assert results(network, 1) == []
     answers = []
     network.members[1].proposals.propose(
-        bytes(COMMAND_MAX + 1), lambda code, index, term: answers.append(code)
+        bytes(COMMAND_MAX + 1), lambda code, *_: answers.append(code)
     )
     assert answers == [BAD_COMMAND]
 

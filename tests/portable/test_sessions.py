@@ -35,6 +35,7 @@ class FakeStateMachine:
     def __init__(self):
         self.applied = []
         self.code = COMMITTED
+        self.output = 0
 
     def apply(self, command):
         self.applied.append(bytes(command))
@@ -98,11 +99,24 @@ def test_duplicate_returns_the_first_result_and_is_not_applied():
     assert apply_command(sessions, 3, 1, 1) == apply_command(sessions, 9, 1, 1) == MISMATCH
     assert apply_command(sessions, 9, 1, 1, 0, b"other bytes") == MISMATCH
     assert sessions.state_machine.applied == [b"c"]
-    assert sessions.result(1, 1) == (MISMATCH, 2), "with the index of the first copy"
+    assert sessions.result(1, 1) == (MISMATCH, 2, 0), "with the index of the first copy"
     assert apply_command(sessions, 10, 1, 2) == COMMITTED and sessions.state_machine.applied == [
         b"c",
         b"c",
     ]
+
+
+def test_output_of_the_first_copy_is_kept_and_survives_a_snapshot():
+    sessions = opened(ALICE)
+    outputs = (-(1 << 31), 0, (1 << 31) - 1)
+    for index in (2, 3):
+        for sequence in (3, 1, 2):
+            sessions.state_machine.output = outputs[sequence - 1] if index == 2 else 99
+            apply_command(sessions, index, 1, sequence, sequence - 1)
+    sessions.state_machine.code = MISMATCH
+    apply_command(sessions, 4, 1, 4, 3)
+    for table in (sessions, restored(sessions)):
+        assert tuple([table.result(1, n)[2] for n in (1, 2, 3, 4)]) == outputs + (0,)
 
 
 def test_batched_commands_are_applied_in_order_and_once_each():
@@ -112,11 +126,11 @@ def test_batched_commands_are_applied_in_order_and_once_each():
     assert sessions.apply(3, SESSION_COMMAND, several) == COMMITTED
     assert sessions.state_machine.applied == [b"two", b"one", b"", b"four"]
     assert [sessions.result(1, n) for n in (1, 2, 3, 4, 5)] == [
-        (COMMITTED, 3),
-        (COMMITTED, 2),
-        (COMMITTED, 3),
-        (COMMITTED, 3),
-        (0, 0),
+        (COMMITTED, 3, 0),
+        (COMMITTED, 2, 0),
+        (COMMITTED, 3, 0),
+        (COMMITTED, 3, 0),
+        (0, 0, 0),
     ]
 
 
@@ -124,7 +138,7 @@ def test_batch_is_applied_only_up_to_the_session_window():
     sessions = opened(ALICE)
     sessions.apply(2, SESSION_COMMAND, commands_entry(1, 4, 3, *[b"c"] * WINDOW))
     assert len(sessions.state_machine.applied) == WINDOW - 3
-    assert sessions.result(1, 4) == sessions.result(1, WINDOW) == (COMMITTED, 2)
+    assert sessions.result(1, 4) == sessions.result(1, WINDOW) == (COMMITTED, 2, 0)
 
 
 # The window.
@@ -136,7 +150,7 @@ def test_commands_below_the_window_are_never_applied():
     apply_command(sessions, 2, 1, 1)
     apply_command(sessions, 3, 1, 3, 0)
     for sequence in (1, 2):
-        assert sessions.result(1, sequence) == (INDETERMINATE, 0)
+        assert sessions.result(1, sequence) == (INDETERMINATE, 0, 0)
         assert apply_command(sessions, 4, 1, sequence) == INDETERMINATE
     assert len(sessions.state_machine.applied) == 2
 
@@ -166,7 +180,7 @@ def test_a_malformed_command_changes_nothing():
     assert len(whole) == HEAD_SIZE
     for size in range(HEAD_SIZE + 1):
         assert sessions.apply(3, SESSION_COMMAND, whole[:size]) == BAD_COMMAND
-    bad = [(0, 0), (1, 1), (5, 5), (5, WINDOW), (5, 255), (WINDOW, WINDOW), (100, WINDOW)]
+    bad = [(0, 0, 0), (1, 1), (5, 5), (5, WINDOW), (5, 255), (WINDOW, WINDOW), (100, WINDOW)]
     last = COUNTER_LIMIT - WINDOW - 1
     for sequence, waiting in bad + [(last + 1, 0), ((1 << 32) - 1, 0)]:
         assert apply_command(sessions, 3, 1, sequence, waiting) == BAD_COMMAND, (sequence, waiting)
@@ -259,8 +273,8 @@ def test_every_result_fits_into_a_snapshot():
             apply_command(sessions, COUNTER_LIMIT - sequence, session, sequence, sequence - 1)
     other = restored(sessions)
     for sequence in range(1, WINDOW + 1):
-        assert other.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence)
-    assert len(sessions.snapshot()) == 20 + SESSIONS_MAX * (20 + 6 * WINDOW) < 3000
+        assert other.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
+    assert len(sessions.snapshot()) == 20 + SESSIONS_MAX * (20 + 9 * WINDOW) < 4000
 
 
 def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
@@ -268,7 +282,7 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
     for sequence in (1, 2):
         apply_command(sessions, 2 + sequence, 1, sequence, sequence - 1)
     snapshot_data = sessions.snapshot()
-    whole = (20, 20 + 20 + 2 * 6, len(snapshot_data))  # no session, one, both
+    whole = (20, 20 + 20 + 2 * 9, len(snapshot_data))  # no session, one, both
     for size in range(len(snapshot_data)):
         if size not in whole:
             assert "session" in str(
@@ -302,6 +316,6 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
 
 def test_entry_that_ends_inside_its_fence_is_rejected():
     sessions = opened(ALICE)
-    data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0))
+    data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0, 0))
     for size in range(len(data) + 1):
         assert sessions.apply(2, SESSION_COMMAND, data[:size]) == BAD_COMMAND

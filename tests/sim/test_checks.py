@@ -322,7 +322,7 @@ def test_caught_a_premature_committed_result(monkeypatch):
 
 def test_caught_a_retry_applied_twice(monkeypatch):
     """CockroachDB #10602."""
-    monkeypatch.setattr(sessions._Session, "result", lambda session, sequence: (0, 0))
+    monkeypatch.setattr(sessions._Session, "result", lambda session, sequence: (0, 0, 0))
     caught("exactly once", swarm, 3)
 
 

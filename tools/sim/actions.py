@@ -245,7 +245,8 @@ class Actions:
 
         def propose(command, answer, *fence):
             proposal = self.begin_proposal(node.id, command)
-            replica.propose(command, _both(partial(self.end_proposal, proposal), answer), *fence)
+            record = partial(self.end_proposal, proposal)
+            return replica.propose(command, _both(record, answer), *fence)
 
         def read(done, level=LINEARIZABLE):
             replica.read(_both(self._begin_read(node, level), done), level)
@@ -260,7 +261,7 @@ class Actions:
         self.checks.proposed(proposal)
         return proposal
 
-    def end_proposal(self, proposal: Proposal, code: int, index: int, term: int):
+    def end_proposal(self, proposal: Proposal, code: int, index: int, term: int, output: int = 0):
         """Record the result that the proposer received."""
         proposal.code, proposal.index, proposal.term = code, index, term
         proposal.answered_us = self.now_us
