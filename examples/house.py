@@ -6,22 +6,16 @@ temperature in the store.
 
 import asyncio
 
-from raftnow.raft.message import STALE
-
-GOAL = "goal"
 PERIOD_S = 2
-COLD, WARMEST = 17, 30  # degrees
+COLD = 17  # degrees
 
 
 async def main(cluster):
-    room = "room %d" % cluster.me
+    room = "room %d" % cluster.node.id
     while True:
-        goal = await cluster.get(GOAL, STALE)
-        degrees = await cluster.get(room, STALE)
-        if isinstance(goal, int):
-            # Simulate a heater and a sensor: change by one degree per period.
-            now = COLD + cluster.me % 3 if degrees is None else degrees
-            now += (min(goal, WARMEST) > now) - (goal < now)
-            if now != degrees:
-                await cluster.set(room, now)
+        goal = await cluster.get("goal", stale=True)
+        degrees = await cluster.get(room, COLD + cluster.node.id % 3, stale=True)
+        if goal is not None and goal != degrees:
+            # Simulate a heater and a sensor: change by at most one degree per period.
+            await cluster.set(room, min(max(goal, degrees - 1), degrees + 1))
         await asyncio.sleep(PERIOD_S)

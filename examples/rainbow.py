@@ -19,10 +19,11 @@ async def main(cluster):
     try:
         while True:
             now_ms = cluster.clock_ms()
-            ids = sorted([member for member, _ in cluster.members])
+            nodes = cluster.nodes or [cluster.node]  # a new node knows no members yet
             step = now_ms // STEP_MS
-            position = step % (LIGHTS * len(ids)) - LIGHTS * ids.index(cluster.me)
-            colour = COLOURS[step // (LIGHTS * len(ids)) % len(COLOURS)]
+            first = LIGHTS * sum(node.id < cluster.node.id for node in nodes)
+            position = step % (LIGHTS * len(nodes)) - first
+            colour = COLOURS[step // (LIGHTS * len(nodes)) % len(COLOURS)]
             lights.fill((0, 0, 0))
             if 0 <= position < LIGHTS:
                 lights[position] = [BRIGHT * part for part in colour]

@@ -9,19 +9,18 @@ import asyncio
 
 import machine
 
-from raftnow.firmware.cluster import NoLeader
+import raftnow
 
-SET_POINT = 0  # key in the store
 PERIOD_MS = 60_000
 
 
 async def main(cluster):
     while True:
         try:
-            print("set-point", await cluster.get(SET_POINT))
-        except NoLeader:
-            print("no leader")
-        if (cluster.me, True) not in cluster.members:
+            print("set-point", await cluster.get("goal"))
+        except raftnow.Unavailable:
+            print("no quorum")
+        if not cluster.node.voter:
             machine.deepsleep(PERIOD_MS)
         print("this node is a voter, so it stays awake")
         await asyncio.sleep_ms(PERIOD_MS)

@@ -10,10 +10,7 @@ from ds18x20 import DS18X20
 from machine import ADC, Pin
 from onewire import OneWire
 
-from raftnow.raft.message import STALE
-
 HEATER, SENSOR, KNOB = 2, 4, 34  # GPIOs; only some ADC pins work while Wi-Fi is on
-GOAL = 0  # key in the store
 COLDEST, WARMEST = 10, 30  # degrees at the two ends of the knob
 MEASURES_S = 1
 
@@ -23,16 +20,18 @@ async def main(cluster):
     knob = ADC(Pin(KNOB), atten=ADC.ATTN_11DB)
     sensor = DS18X20(OneWire(Pin(SENSOR)))
     rom = sensor.scan()[0]
-    before = None
+
+    def knob_degrees():
+        return COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
+
+    before = knob_degrees()
     try:
         while True:
             sensor.convert_temp()
             await asyncio.sleep(MEASURES_S)
-            target = COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
-            if target != before:  # the knob was turned, or this board has just started
-                if before is not None:
-                    await cluster.set(GOAL, target)
-                before = target
-            heater.value(sensor.read_temp(rom) < (await cluster.get(GOAL, STALE) or COLDEST))
+            if knob_degrees() != before and cluster.has_quorum:
+                before = knob_degrees()
+                await cluster.set("goal", before)
+            heater.value(sensor.read_temp(rom) < await cluster.get("goal", COLDEST, stale=True))
     finally:  # the app was replaced or has failed
         heater.off()

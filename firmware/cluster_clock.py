@@ -2,8 +2,8 @@
 
 Queueing and transmission delay a heartbeat, but it never arrives early. So a follower synchronises
 to the least delayed of the last few. A new leader continues from its own estimate. Cluster time is
-not the time of day: it starts when the cluster starts, and restarts if all nodes were off at the
-same time.
+not the time of day: it starts when the cluster starts, and restarts if a node becomes leader
+without having received a heartbeat since it booted.
 """
 
 from raftnow.raft.message import const
@@ -12,7 +12,6 @@ _MASK = const(0x3FFFFFFF)  # wraps at 2**30 ms (12.4 days), like time.ticks_ms()
 _HALF = const(0x20000000)
 _JUMP_MS = const(1000)  # a larger difference means that the leader has a new time base
 _BEATS = const(4)  # number of heartbeats from which the least delayed one is chosen
-LATE_MS = const(10)  # assumed upper bound on that heartbeat's delay
 
 
 def difference(a, b):
@@ -27,7 +26,7 @@ class ClusterClock:
         self._offset_ms = 0  # cluster time minus local time
         self._beats = 0  # heartbeats since the offset was last set
         self._least_late_ms = 0  # smallest delay among those heartbeats, by our estimate
-        self._set_ms = None
+        self._is_set = False
 
     def at(self, now_ms):
         """Return the cluster time at local time `now_ms`, in ms modulo 2**30."""
@@ -36,7 +35,7 @@ class ClusterClock:
     def on_heartbeat(self, leader_ms, now_ms):
         """Synchronise to a heartbeat that the leader sent at cluster time `leader_ms`."""
         late_ms = difference(self.at(now_ms), leader_ms)
-        if self._set_ms is None or not -_JUMP_MS < late_ms < _JUMP_MS:
+        if not self._is_set or not -_JUMP_MS < late_ms < _JUMP_MS:
             self._least_late_ms = late_ms
         else:
             self._least_late_ms = min(self._least_late_ms, late_ms) if self._beats else late_ms
@@ -45,10 +44,4 @@ class ClusterClock:
                 return
         self._offset_ms -= self._least_late_ms
         self._beats = 0
-        self._set_ms = now_ms
-
-    def error_ms(self, now_ms, drift_percent):
-        """Return the error bound of `at` in ms, or None before the first heartbeat."""
-        if self._set_ms is None:
-            return None
-        return LATE_MS + (now_ms - self._set_ms) * drift_percent // 100 + 1
+        self._is_set = True

@@ -13,7 +13,7 @@ WAIT_MAX_MS = const(50)  # then the LED and the app get a turn, even if nothing 
 _CHECK_MS = const(100)  # between two checks of the watchdog and the radio
 
 
-class Node:
+class MainLoop:
     """The main loop of a node on a board.
 
     Args:

@@ -13,7 +13,7 @@ from raftnow.firmware.health import supervisor
 from raftnow.firmware.health.housekeeping import GARBAGE_MAX, IdleGc
 from raftnow.firmware.led import Led
 from raftnow.firmware.membership.identity import ChipIdentity
-from raftnow.firmware.node import Node
+from raftnow.firmware.node import MainLoop
 from raftnow.firmware.radio.espnow import EspNowRadio, random_below
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.files import Files
@@ -71,7 +71,7 @@ def start_node(config):
     """Create and start the node.
 
     Returns:
-        Its firmware.node.Node.
+        Its firmware.node.MainLoop.
 
     Raises:
         ConfigError: The LED's GPIO does not exist.
@@ -117,7 +117,7 @@ def start_node(config):
         faults=faults,
     )
     watchdog.feed()
-    node = Node(driver, radio, watchdog, garbage, led)
+    node = MainLoop(driver, radio, watchdog, garbage, led)
     driver.start()
     print("raftnow: node %d, up" % config.id)
     if driver.lost:

@@ -1,11 +1,20 @@
 """raftnow: a replicated key-value store for ESP32 boards, with Raft over ESP-NOW.
 
+This is the only module that users import. An app is a file with `async def main(cluster)`, which
+every node runs: see `Cluster`.
+
 In a clone, the subpackages are symbolic links to the top-level folders of the same names. In the
 wheel and on a board they are ordinary folders. This file also runs on every board and in the
 browser, so it must not import anything that only a host has.
 """
 
 __version__ = "0.1.0"
+__all__ = ["Cluster", "Error", "Indeterminate", "Node", "Rejected", "StoreFull", "Unavailable"]
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.cluster import Cluster, Node
+    from raftnow.firmware.errors import Error, Indeterminate, Rejected, StoreFull, Unavailable
 
 try:
     from raftnow import raft  # noqa: F401
@@ -14,3 +23,11 @@ except ImportError:
     import os
 
     __path__.append(os.path.dirname(__path__[0]))
+
+
+def __getattr__(name: str):
+    """Import a public name on first use, so that commands and nodes without an app load less."""
+    if name not in __all__:
+        raise AttributeError("module 'raftnow' has no attribute '%s'" % name)
+    module = "cluster" if name in ("Cluster", "Node") else "errors"
+    return getattr(__import__("raftnow.firmware." + module, None, None, [name]), name)

@@ -78,7 +78,7 @@ async def main(cluster):
 _STATEMENTS = {
     "good": "pass",
     "raises": "1 / 0",
-    "raises_on_one": "1 / (cluster.me - 1)",  # a minority, so there is no rollback
+    "raises_on_one": "1 / (cluster.node.id - 1)",  # a minority, so there is no rollback
     "blocks": "time.sleep(20)",
     "resets": "machine.reset()",
     "last": "pass",

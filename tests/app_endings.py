@@ -34,7 +34,7 @@ def block(*arguments):
 
 async def trigger(cluster):
     try:
-        while not await cluster.set(2, 0): pass
+        await cluster.set(2, 0)
         %s
         await asyncio.sleep(1000)
     finally:
@@ -76,10 +76,6 @@ ENDINGS = {
     "sleeps": ("time.sleep(20)", "app.py line 32 " + _BLOCKED),
     "computes": ("block()", "app.py line 27 " + _BLOCKED),
     "blocks, then awaits": ("await block_with_helper()", _BLOCKED),
-    "callback blocks": (
-        "cluster.on_change(block); await cluster.add(0, 1)",
-        "app.py line 27 " + _BLOCKED,
-    ),
     "nested loop": ("asyncio.get_event_loop().run_forever()", "app.py line 32: RuntimeError"),
     "light sleep": (
         "import machine; machine.lightsleep()",

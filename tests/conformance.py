@@ -4,7 +4,6 @@ This file is never run. The type checker reads it, in `make lint` and in test_ty
 a `return` whose value lacks a method of the protocol or has a different signature.
 """
 
-from examples.lampplan import LampPlan
 from raftnow.firmware.faults import FaultyRadio
 from raftnow.firmware.radio import espnow
 from raftnow.firmware.storage.journal import Journal
@@ -12,7 +11,7 @@ from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.interfaces import Radio, StateMachine, Storage
 
 
-def state_machine(implementation: KeyValueStore | LampPlan) -> StateMachine:
+def state_machine(implementation: KeyValueStore) -> StateMachine:
     return implementation
 
 

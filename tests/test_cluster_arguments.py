@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftnow.firmware.cluster import Cluster
+from raftnow import Cluster
 from tests.portable.test_cluster import Nodes
 from tests.portable.test_cluster_arguments import (
     ODD_VALUES,
@@ -27,12 +27,8 @@ class ShortBytes(bytes):
         return 1
 
 
-def failing_callback(*arguments):
-    raise RuntimeError("in a callback")
-
-
 SCALARS = st.one_of(
-    st.sampled_from([*ODD_VALUES, failing_callback, Unhashable("key"), ShortBytes(300)]),
+    st.sampled_from([*ODD_VALUES, Unhashable("key"), ShortBytes(300)]),
     st.integers(),
     st.builds(lambda bits, offset: (1 << bits) + offset, st.integers(0, 64), st.integers(-1, 1)),
     st.floats(),
@@ -41,14 +37,16 @@ SCALARS = st.one_of(
     st.binary().map(bytearray),
 )
 ANYTHING = SCALARS | st.lists(SCALARS, max_size=3) | st.tuples(SCALARS)
+ANYTHING |= st.dictionaries(st.text(max_size=40) | st.integers() | st.floats(), SCALARS, max_size=4)
 METHODS = [name for name in PUBLIC_NAMES if inspect.isfunction(getattr(Cluster, name))]
 
 
 @pytest.mark.parametrize("name", METHODS)
 def test_no_argument_makes_the_loop_of_the_node_raise(name):
     valid = VALID_ARGUMENTS.get(name, ())
-    parameters = inspect.signature(getattr(Cluster, name)).parameters
-    assert len(valid) == len(parameters) - 1, "add the method to VALID_ARGUMENTS"
+    parameters = inspect.signature(getattr(Cluster, name)).parameters.values()
+    positional = [one for one in parameters if one.kind != one.KEYWORD_ONLY]
+    assert len(valid) == len(positional) - 1, "add the method to VALID_ARGUMENTS"
     nodes = Nodes()
 
     # Mix valid and invalid values, or the check of the first argument would mask all the others.
@@ -58,11 +56,6 @@ def test_no_argument_makes_the_loop_of_the_node_raise(name):
         finish(nodes, use(nodes[node_id], name, arguments))
 
     check()
-    assert finish(nodes, nodes[1].add("changes", 1))
-    nodes.isolate(nodes.leader())  # with the change above, every kind of callback is called
-    nodes.run(2000)
-    nodes.isolate()
-    nodes.run(1500)
     check_still_commits(nodes)
 
 

@@ -163,7 +163,8 @@ def unnoticed_changes(text: str) -> list[str]:
             found.append(ast.unparse(node.func))
         elif isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
             found.append(ast.unparse(node))
-    core = re.compile(r"(^|\.)_?(raft|proposals|reads)\.(?!(is_current|is_recently_active)$)")
+    read_only = r"is_current|is_recently_active|configuration\.find"
+    core = re.compile(r"(^|\.)_?(raft|proposals|reads)\.(?!(%s)$)" % read_only)
     return [name for name in found if core.search(name)]
 
 

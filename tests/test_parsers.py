@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from examples import lampplan
 from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
 from raftnow.firmware.admin import MEMBERS
@@ -306,22 +305,19 @@ def test_well_framed_but_invalid_record_is_damage(kind, payload, why):
 
 # State machines, and the other contents of a snapshot.
 
-COMMANDS = {
-    KeyValueStore: [set_command(1, "v"), add_command("größe", 300), delete_command(2)],
-    lampplan.LampPlan: [lampplan.set_command(420, 80), lampplan.set_command(7, lampplan.FORGET)],
-}
+COMMANDS = [set_command(1, "v"), add_command("größe", 300), delete_command(2)]
 
 
-@given(st.sampled_from(sorted(COMMANDS, key=str)), st.data())
+@given(st.data())
 @SMALL
-def test_a_state_machine_survives_every_command_and_snapshot(state_machine, data):
-    one, other = state_machine(), state_machine()
-    known = st.sampled_from(COMMANDS[state_machine])
+def test_the_store_survives_every_command_and_snapshot(data):
+    one, other = KeyValueStore(), KeyValueStore()
+    known = st.sampled_from(COMMANDS)
     for command in data.draw(st.lists(nearly(known), max_size=9)):
         before = one.snapshot()
         code = one.apply(command)
         assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
-    state_machine().restore(one.snapshot())  # any reachable state must be restorable
+    KeyValueStore().restore(one.snapshot())  # any reachable state must be restorable
     snapshot_data = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()
     try:

@@ -14,6 +14,7 @@ import machine
 
 from raftnow.firmware.apps import stopper
 from raftnow.firmware.apps.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Platform, Run, Runner
+from raftnow.firmware.cluster import wake_tasks
 from raftnow.firmware.driver import TICK_MS
 from raftnow.firmware.health import supervisor
 from raftnow.firmware.node import WAIT_MAX_MS
@@ -33,7 +34,7 @@ class BoardPlatform(Platform):
     """The platform that runs the current app alongside the node on a board.
 
     Args:
-        node: The firmware.node.Node.
+        node: The firmware.node.MainLoop.
         replica: The node's firmware.replica.Replica.
         apps: The node's firmware.apps.current.AppManager.
         is_boot: True if this is the first app since boot.
@@ -95,7 +96,7 @@ class BoardPlatform(Platform):
                 return
             began_ms = time.ticks_ms()
             watch.begin_slice()
-            run.cluster.run_callbacks()
+            wake_tasks(run.cluster)
             await asyncio.sleep_ms(0)
             violation = watch.end_slice()
             if violation is None:

@@ -1,10 +1,10 @@
 """The life cycle of an app, shared by boards and simulated nodes.
 
-The node keeps running whatever the app does. If the app raises, including in a callback or in one
-of its tasks, it is restarted with exponential backoff. If it blocks the node for a second, or uses
-the memory that Wi-Fi needs, it is stopped and not restarted. If the node crashes repeatedly, it
-boots without the app, so that a new one can be deployed by radio. Each error is printed, logged,
-and sent to clients.
+The node keeps running whatever the app does. If any of its tasks raises, the app is restarted, with
+exponential backoff unless an outage was the cause. If it blocks the node for a second, or uses the
+memory that Wi-Fi needs, it is stopped and not restarted. If the node crashes repeatedly, it boots
+without the app, so that a new one can be deployed by radio. Each error of the app is printed,
+logged, and sent to clients.
 
 This module neither uses hardware nor drives the event loop. A `Platform` does both
 (firmware.apps.board_runner, tools.demo.apps), in this order:
@@ -12,13 +12,14 @@ This module neither uses hardware nor drives the event loop. A `Platform` does b
     while not runner.is_replaced():
         if runner.start_if_due():
             while runner.supervise():
-                ...  # runner.run.cluster.run_callbacks(), one time slice of the app, one node step
+                ...  # wake_tasks(runner.run.cluster), one time slice of the app, one node step
             runner.finish()
 """
 
 import asyncio
 
 from raftnow.firmware.cluster import Cluster
+from raftnow.firmware.errors import Indeterminate, Unavailable
 from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import const
 
@@ -30,6 +31,8 @@ INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a
 POWER_FUNCTIONS = ("deepsleep", "lightsleep", "sleep", "bootloader")
 
 _ADVICE = {BLOCKED: "use await asyncio.sleep", MEMORY_EXCEEDED: "it may use 40 KB"}
+# These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
+_OUTAGES = (Unavailable, Indeterminate)
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
 _BACKOFF_MAX_MS = const(60_000)
 _STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
@@ -118,7 +121,7 @@ class Run:
     """
 
     def __init__(self, replica, platform: Platform):
-        self.cluster = Cluster(replica, self.fail)
+        self.cluster = Cluster(replica)
         self.error: BaseException | None = None
         self.violation: str | None = None
         self._platform = platform
@@ -127,7 +130,7 @@ class Run:
         self._forced_turns = 0
 
     async def main(self, module: str) -> None:
-        """Import the app and run its `main`. Callbacks and other tasks outlive this task."""
+        """Import the app and run its `main`. Its other tasks outlive this task."""
         try:
             await self._platform.import_module(module).main(self.cluster)
         except Exception as error:
@@ -189,7 +192,6 @@ class Run:
         return self._forced_turns <= _FORCED_TURNS and not all([t.done() for t in self._tasks])
 
     def _cancel(self) -> None:
-        self.cluster.forget_callbacks()  # a callback might switch an output on again
         for task in self._tasks:
             task.cancel()
 
@@ -300,7 +302,8 @@ class Runner:
         elif isinstance(error, _SleepRequest):
             self._prepare_sleep(error)
         elif error is not None:
-            self._log(error)
+            if not isinstance(error, _OUTAGES):
+                self._log(error)
             if self.is_replaced():
                 return  # do not report it: clients would blame the next app
             if violation is None:
@@ -328,12 +331,18 @@ class Runner:
         return None
 
     def _retry(self, error: BaseException) -> None:
-        self._report("%s: %s" % (self._locate(error), _describe(error)))
-        if self._backoff_ms > _BACKOFF_MIN_MS:
+        text = "%s: %s" % (self._locate(error), _describe(error))
+        if isinstance(error, _OUTAGES):
+            self._platform.print_line(text)
+            delay_ms = _BACKOFF_MIN_MS
+        else:
+            self._report(text)
+            delay_ms = self._backoff_ms
+            self._backoff_ms = min(2 * delay_ms, _BACKOFF_MAX_MS)
+        if delay_ms > _BACKOFF_MIN_MS:
             self._apps.give_up()  # the second failure in a row is a vote for a rollback
-        self._platform.print_line("%s restarts in %d s" % (self.file, self._backoff_ms // 1000))
-        self._start_ms = self._replica.now_ms() + self._backoff_ms
-        self._backoff_ms = min(2 * self._backoff_ms, _BACKOFF_MAX_MS)
+        self._platform.print_line("%s restarts in %d s" % (self.file, delay_ms // 1000))
+        self._start_ms = self._replica.now_ms() + delay_ms
 
     def _give_up(self, text: str) -> None:
         """Do not start the app again before the next boot, and vote for a rollback."""

@@ -39,7 +39,8 @@ LIMITS |= {"gateway_bytes": 3000, "active_gateway_bytes": 8000}
 
 _APP = """\
 async def main(cluster):
-    cluster.on_change(lambda key, value: None)
+    async for _ in cluster.watch("lamp"):
+        pass
 """
 
 

@@ -317,6 +317,6 @@ from raftnow.firmware.radio import espnow  # noqa: E402
 espnow.random_below = _next_draw  # firmware.start imports it from there
 from raftnow.firmware import start  # noqa: E402
 
-step = node.Node.step
-node.Node.step = replay_step
+step = node.MainLoop.step
+node.MainLoop.step = replay_step
 supervisor.run(lambda: start.start(None))

@@ -41,17 +41,25 @@ def test_an_app_that_boards_could_not_run_is_rejected(tmp_path, source, why, is_
 @pytest.mark.parametrize(
     "line, why",
     [
-        ("if cluster.me == 1", "SyntaxError: expected ':'"),
+        ("if cluster.node.id == 1", "SyntaxError: expected ':'"),
         ("cluster.set(1, 1)", "`cluster.set(...)` needs `await`"),
         ("if cluster.cas(0, 0, 1): pass", "`cluster.cas(...)` needs `await`"),
         ("while cluster.get(0) == 1: pass", "`cluster.get(...)` needs `await`"),
+        ("r = cluster.set(1, 1)", "`cluster.set(...)` needs `await`"),
+        ("r = cluster.get(1); print(r + 1, r)", "`cluster.get(...)` needs `await`"),
+        ("lamp.value(cluster.get(1))", "`cluster.get(...)` needs `await`"),
+        ("await cluster.watch(1)", "`cluster.watch(...)` needs `async for key, value in`"),
+        ("print(cluster.me)", "there is no `cluster.me`: use `cluster.node.id`"),
+        ("cluster.on_change(print)", "there is no `cluster.on_change`: use `async for"),
+        ("print(cluster.term)", "there is no `cluster.term`: use one of add, cas,"),
+        ("from raftnow.raft.message import STALE", "`STALE` is not part of the API: use"),
         (
             "def pressed(pin): cluster.add(0, 1)",
             "`cluster.add(...)` does nothing here: use `asyncio.create_task(cluster.add(...))`",
         ),
     ],
 )
-def test_syntax_errors_and_missing_awaits_are_reported_with_their_line(tmp_path, line, why):
+def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(tmp_path, line, why):
     (tmp_path / "lamp.py").write_text("async def main(cluster):\n    %s\n    pass\n" % line)
     for check in (load, provision.compiled_app):
         with pytest.raises(BoardError, match=re.escape("lamp.py, line 2: " + why)):
@@ -79,8 +87,10 @@ async def main(c):
     asyncio.create_task(c.add(1, 1))
     later = lambda: c.set(1, 2)
     await later()
-    await (c.set(1, 2) if c.is_leader else c.set(2, 1))
-    c.on_change(print)
+    await (c.set(1, 2) if c.has_quorum else c.set(2, 1))
+    c.mine = c.watch()
+    async for pair in c.mine:
+        pass
     other(Other())
 
     def inner(c):
@@ -105,9 +115,7 @@ def test_a_name_that_boards_could_not_import_is_rejected(tmp_path, name):
 
 def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
     (tmp_path / "rooms.py").write_text("try:\n    import numpy\nexcept ImportError:\n    pass\n")
-    (tmp_path / "house.py").write_text(
-        "import rooms\nfrom raftnow.firmware.cluster import Cluster\n" + MAIN
-    )
+    (tmp_path / "house.py").write_text("import rooms\nfrom raftnow import Cluster\n" + MAIN)
     app = load(tmp_path)
     assert app.name == "house.py" and app.bundle.startswith(b"house ")
     assert app == load(tmp_path), "bundling is deterministic"

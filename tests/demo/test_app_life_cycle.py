@@ -98,22 +98,40 @@ def test_no_finally_runs_when_the_power_is_cut():
     assert output == []
 
 
-def test_a_finally_block_can_still_write_but_gets_no_callbacks():
+def test_a_finally_block_can_still_write():
     source = """
 import asyncio
 async def main(cluster):
-    cluster.on_change(lambda key, value: key == str(cluster.me) and print("changed"))
     try:
         await asyncio.sleep(1000)
     finally:
-        print(await cluster.add(cluster.me, 1))
+        print(await cluster.add(cluster.node.id, 1))
 """
     world, output = runs(source, 3)
     world.run(500)
     push(world, "idle", IDLE)
     world.run(5000)
-    assert sorted(texts(output)) == 3 * ["<committed>"] + 3 * ["idle"]
+    assert sorted(texts(output)) == 3 * ["1"] + 3 * ["idle"]
     assert boots(world) == [1, 1, 1]
+
+
+def test_app_that_lets_an_outage_escape_restarts_without_backoff_or_rollback():
+    world, output = runs(IDLE, 3)
+    source = "async def main(cluster):\n    while True:\n        await cluster.add('n')\n"
+    push(world, "counts", source)
+    assert world.run_until_true(lambda: world.stores()[1].get("n"), 5000)
+    pushed = reports(world)[0].running_app
+    world.partition([1], [2], [3])
+    world.run(13_000)
+    assert {text for text in texts(output) if "restarts" in text} == {"counts.py restarts in 1 s"}
+    assert any("line 3: Unavailable: no leader" in text for text in texts(output))
+    world.heal()
+    before = world.stores()[1]["n"]
+    world.run(3000)
+    assert world.stores()[1]["n"] > before + 3
+    assert [(report.running_app, report.app_error) for report in reports(world)] == 3 * [
+        (pushed, "")
+    ]
 
 
 def test_app_that_swallows_cancellation_is_still_replaced():
@@ -212,7 +230,7 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
 
 def test_voters_stay_awake_with_the_sleeper_example_and_log_why():
     world, output = runs((EXAMPLES / "sleeper.py").read_text(), 3)
-    world.propose(world.leader(), set_command(0, 21))
+    world.propose(world.leader(), set_command("goal", 21))
     world.join(LEARNER)
     world.run(5000)
     assert [node.id for node in world.alive()] == [1, 2, 3] and boots(world)[:3] == [1, 1, 1]
@@ -224,7 +242,7 @@ def test_a_learner_sleeps_and_keeps_its_rtc_memory():
     source = """
 import machine
 async def main(cluster):
-    if cluster.me == 4:
+    if cluster.node.id == 4:
         memory = machine.RTC().memory()
         print(len(memory))
         machine.RTC().memory(memory + b"x")
@@ -240,7 +258,7 @@ async def main(cluster):
 
 
 def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
-    source = "import machine\nasync def main(c):\n    if c.me == 4: machine.deepsleep(5000)\n"
+    source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep(5000)\n"
     world, output = runs(source, 3)
     world.join(LEARNER)
     assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
@@ -249,7 +267,7 @@ def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
 
 
 def test_invalid_sleep_time_is_reported_as_an_app_error():
-    source = "import machine\nasync def main(c):\n    if c.me == 4: machine.deepsleep('long')\n"
+    source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep('1 s')\n"
     world, _ = runs(source, 3)
     world.join(LEARNER)
     world.run(5000)
@@ -271,9 +289,10 @@ OUTPUT_EXAMPLES = [
 @pytest.mark.parametrize("name", OUTPUT_EXAMPLES)
 def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world, _ = runs((EXAMPLES / (name + ".py")).read_text())
+    world.propose(1, set_command("temp/bed", 35.5))  # too warm for the greenhouse
     world.run(1500)
     world.set_input(1, 34, 1)  # the knob of the thermostat
-    world.set_input(1, 0, 1)  # the button of the lamp and of the doorbell
+    world.set_input(1, 0, 1)  # the button of the lamp and of the quiz buzzer
     chip = world.nodes[1].platform.chip
     # The push only takes milliseconds, so a blinking output is still on when it completes.
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)

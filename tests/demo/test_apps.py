@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from raftnow.firmware.store.kvstore import set_command
 from tests.demo.test_world import LEADER_MS, lives
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -60,11 +61,6 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
         (
             "import asyncio\nasync def f():\n  1/0\nasync def main(c):\n"
             "  task = asyncio.create_task(f())\n  await asyncio.sleep(100)",
-            "line 3: ZeroDivisionError: division by zero",
-        ),
-        (
-            "import asyncio\nasync def main(c):\n  c.on_change(lambda key, value: 1/0)\n"
-            "  await c.add(0, 1)\n  await asyncio.sleep(100)",
             "line 3: ZeroDivisionError: division by zero",
         ),
     ],
@@ -174,7 +170,6 @@ async def main(cluster):
 @pytest.mark.parametrize(
     "name, kinds",
     [
-        ("buzzer", ["button", "lamp"]),
         ("rainbow", ["lights"]),
         ("thermostat", ["lamp", "thermometer", "slider"]),
     ],
@@ -189,10 +184,38 @@ def test_examples_run(name, kinds):
     assert output == []
     if name == "thermostat":
         assert shown(world) == {1: 1, 2: 1, 3: 1}, "the set-point is 30 degrees, the room has 21"
-    elif name == "buzzer":
-        tones = set()
-        for _ in range(20):
-            world.run(100)
-            hz, level = shown(world, what="hz"), shown(world)
-            tones |= {(node_id, hz[node_id]) for node_id in hz if level[node_id]}
-        assert tones == {(node_id, tone) for node_id in (1, 2, 3) for tone in (660, 523)}
+
+
+def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once():
+    world, output = runs((EXAMPLES / "buzzer.py").read_text(), 3)
+    world.run(500)
+    for node_id in (1, 2, 3):
+        world.set_input(node_id, 0, 1)
+    world.run(500)
+    sounding = ["node%d" % node_id for node_id, level in shown(world).items() if level]
+    assert sounding == [world.stores()[1]["winner"]] and output == []
+
+
+def test_greenhouse_nodes_measure_report_and_ventilate():
+    world, output = runs((EXAMPLES / "greenhouse.py").read_text(), 3)
+    world.run(1000)
+    assert output == [(2, "temp/node3 21.0")] and shown(world)[1] == 0
+    world.propose(2, set_command("limit", 20.5))
+    world.run(500)
+    assert shown(world)[1] == 1
+
+
+def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back():
+    world, output = runs((EXAMPLES / "wall_switch.py").read_text(), 3)
+    world.run(500)
+    world.partition([1], [2, 3])
+    for expected in (1, 0, 1):
+        world.set_input(1, 0, 1)
+        world.run(50)
+        assert shown(world) == {1: expected, 2: 0, 3: 0}
+        world.set_input(1, 0, 0)
+        world.run(2500)
+        assert shown(world)[1] == expected
+    world.heal()
+    world.run(3000)
+    assert shown(world) == {1: 1, 2: 1, 3: 1} and output == []

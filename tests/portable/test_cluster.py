@@ -1,37 +1,41 @@
-"""The `cluster` object of apps: writes, reads, callbacks and error isolation."""
+"""The `cluster` object of apps: writes, reads, watchers, errors and the cluster's state."""
 
 import asyncio
 
-from raftnow.firmware.cluster import Cluster, NoLeader
-from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, LEASE, MISMATCH, STALE
+import raftnow
+from raftnow.firmware.cluster import wake_tasks
+from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
+from raftnow.raft import membership
+from raftnow.raft.message import LEADER, LEARNER, REMOVED
 from raftnow.raft.proposals import CAPACITY
-from tests.portable.network import holding, raises
+from raftnow.tools.sim.rng import Rng
+from tests.portable.network import raises
 from tests.portable.testbed import running
 
-CALL_MS = 5  # interval at which callbacks are dispatched
+TURN_MS = 5  # interval at which the apps' tasks run
+QUORUM_BOUND_MS = 2000  # as documented for `has_quorum`
 
 
 class Nodes:
     """Three nodes, each with the `Cluster` that its app gets."""
 
-    def __init__(self):
-        self.testbed = running()
-        self.errors = []
-        self.seen = {
-            node_id: Cluster(node.driver.replica, self.errors.append)
-            for node_id, node in self.testbed.nodes.items()
-        }
-        self.run(CALL_MS)
+    def __init__(self, **settings):
+        self.testbed = running(**settings)
+        self.seen = {}
+        for node_id in self.testbed.nodes:
+            self.start_app(node_id)
 
     def __getitem__(self, node_id):
         return self.seen[node_id]
 
+    def start_app(self, node_id):
+        self.seen[node_id] = raftnow.Cluster(self.testbed[node_id].driver.replica)
+
     def run(self, ms):
         for _ in range(ms):
             self.testbed.run(1)
-            if self.testbed.now_ms % CALL_MS == 0:
-                for cluster in self.seen.values():
-                    cluster.run_callbacks()
+            for cluster in self.seen.values():
+                wake_tasks(cluster)
 
     def isolate(self, *alone):
         """Cut all links of these nodes, and restore the others."""
@@ -40,16 +44,19 @@ class Nodes:
         }
 
     def leader(self):
-        return [node_id for node_id in self.seen if self[node_id].is_leader][0]
+        return self.testbed.leader().number
 
     def follower(self):
-        return [node_id for node_id in self.seen if not self[node_id].is_leader][0]
+        return self.testbed.other_than()
 
-    def do(self, coroutine, ms=400, until_done=False):
-        """Return the result of `coroutine`, which must finish within `ms`.
+    async def sleep(self, ms):
+        """Wait for `ms` of the nodes' time. Only for coroutines that `do` runs."""
+        until_ms = self.testbed.now_ms + ms
+        while self.testbed.now_ms < until_ms:
+            await asyncio.sleep(0)
 
-        The nodes run for all of that time, unless `until_done` is set.
-        """
+    def do(self, coroutine, ms=400):
+        """Run the nodes until `coroutine` finishes, at most for `ms`, and return its result."""
 
         async def caught():
             try:
@@ -59,12 +66,12 @@ class Nodes:
 
         async def both():
             task = asyncio.create_task(caught())
-            for _ in range(ms // CALL_MS):
-                self.run(CALL_MS)
-                for _ in range(4):
+            for _ in range(ms // TURN_MS):
+                for _ in range(8):
                     await asyncio.sleep(0)
-                if until_done and task.done():
+                if task.done():
                     break
+                self.run(TURN_MS)
             assert task.done(), "the app still waits"
             return await task
 
@@ -74,154 +81,275 @@ class Nodes:
         return result
 
 
-def test_writes_from_any_node_return_their_results():
+async def together(*coroutines):
+    return await asyncio.gather(*coroutines)
+
+
+def test_every_public_name_can_be_imported():
+    for name in raftnow.__all__:
+        assert getattr(raftnow, name).__name__ == name
+    assert not hasattr(raftnow, "NoLeader")
+    assert issubclass(raftnow.StoreFull, raftnow.Rejected)
+    for kind in (raftnow.Unavailable, raftnow.Indeterminate, raftnow.Rejected):
+        assert issubclass(kind, raftnow.Error)
+
+
+def test_any_node_reads_what_any_other_has_written():
     nodes = Nodes()
-    for node_id, number in ((nodes.leader(), 1), (nodes.follower(), 2)):
-        result = nodes.do(nodes[node_id].set(number, 30 + number))
-        assert result and result.code == COMMITTED and result.value == 30 + number
-        assert not result.is_indeterminate and result.index > 0
-    assert nodes.do(nodes[1].add(1, 4)).value == 35
-    assert nodes.do(nodes[2].cas(1, 35, 36))
-    result = nodes.do(nodes[3].cas(1, 35, 37))
-    assert not result and result.code == MISMATCH and not result.is_indeterminate
-    assert repr(result) == "<rejected: compare-and-set failed, the current value is different>"
-    assert nodes.do(nodes[1].add("lamp", 1)).value == 1
-    assert nodes.do(nodes[2].delete("lamp")).value is None
-    assert [nodes[node_id].leader for node_id in (1, 2, 3)] == [nodes.leader()] * 3
-    assert nodes[1].members == [(1, True), (2, True), (3, True)] and nodes[1].term > 0
+    for number, value in enumerate((0, -5, 21.5, False, "", "grün", b"\xff")):
+        assert nodes.do(nodes[1 + number % 3].set(7, value)) is None
+        for node_id in (1, 2, 3):
+            for stale in (False, True):
+                read = nodes.do(nodes[node_id].get("7", "default", stale=stale))
+                assert read == value and type(read) is type(value)
+    nodes.do(nodes[2].delete(7))
+    assert nodes.do(nodes[1].get(7)) is None and nodes.do(nodes[3].get(7, [])) == []
 
 
-def test_reads_at_each_level():
+def test_concurrent_adds_return_their_own_sums():
     nodes = Nodes()
-    nodes.do(nodes[1].set(2, 34))
-    for node_id in (1, 2, 3):
-        assert nodes.do(nodes[node_id].get(2)) == nodes.do(nodes[node_id].get(2, LEASE)) == 34
-        assert nodes.do(nodes[node_id].get(2, STALE)) == 34
-        assert (
-            nodes.do(nodes[node_id].get("lamp")) is None is nodes.do(nodes[node_id].get(9, STALE))
-        )
+    adds = [nodes[node_id].add("ticket") for node_id in (1, 2, 3) for _ in range(3)]
+    assert sorted(nodes.do(together(*adds))) == list(range(1, 10))
+    assert nodes.do(nodes[1].add("ticket", -9)) == 0
 
 
-def test_invalid_key_or_value_raises_a_descriptive_error():
+def test_cas_and_update_return_whether_their_expectations_held():
     nodes = Nodes()
-    for coroutine, text in (
-        (nodes[1].set(2, 1 << 31), "32 bits"),
-        (nodes[1].set("lamp", float("nan")), "finite"),
-        (nodes[1].get("k" * 33), "1 to 32 bytes"),
-        (nodes[1].get("", STALE), "1 to 32 bytes"),
-    ):
-        assert text in str(raises(ValueError, nodes.do, coroutine)), text
+    tries = [nodes[node_id].cas("winner", None, node_id) for node_id in (1, 2, 3)]
+    won = nodes.do(together(*tries))
+    assert sorted(won) == [False, False, True]
+    winner = won.index(True) + 1
+    changes = {"a/2": 2, "a/1": 1.5, "winner": None}
+    assert nodes.do(nodes[1].update(changes, expect={"winner": 9})) is False
+    assert nodes.do(nodes[2].items()) == [("winner", winner)]
+    assert nodes.do(nodes[1].update(changes, expect={"winner": winner, "b": None})) is True
+    assert nodes.do(nodes[3].update({"b": 0})) is True
+    assert nodes.do(nodes[2].items("a/")) == [("a/1", 1.5), ("a/2", 2)]
 
 
-def test_without_a_majority_the_result_is_indeterminate():
+def test_rejected_writes_raise_and_change_nothing():
+    nodes = Nodes(bytes_max=100)
+    nodes.do(nodes[1].update({"text": "a", "top": (1 << 31) - 1}))
+    assert "integer" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("text")))
+    assert "32 bits" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("top")))
+    raises(raftnow.StoreFull, nodes.do, nodes[2].set("text", 100 * "a"))
+    raises(raftnow.StoreFull, nodes.do, nodes[2].cas("text", "a", 100 * "a"))
+    assert nodes.do(nodes[3].items()) == [("text", "a"), ("top", (1 << 31) - 1)]
+
+
+def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailable():
     nodes = Nodes()
     node_id = nodes.leader()
-    assert nodes.do(nodes[node_id].set(2, 34))
-    nodes.isolate(*[other for other in (1, 2, 3) if other != node_id])
-    result = nodes.do(nodes[node_id].set(2, 35), 3500)
-    assert not result and result.code == INDETERMINATE and result.is_indeterminate
-    assert "no leader" in str(raises(NoLeader, nodes.do, nodes[node_id].get(2), 3500))
-    assert nodes.do(nodes[node_id].get(2, STALE), 20) == 34
-
-
-def test_callbacks_get_changes_and_new_leaders():
-    nodes = Nodes()
-    changes = []
-    for node_id in (1, 2, 3):
-        nodes[node_id].on_change(
-            lambda key, value, node_id=node_id: changes.append((node_id, key, value))
-        )
-    nodes.do(nodes[2].set(3, 7))
-    nodes.do(nodes[2].set(3, 7))
-    assert sorted(changes) == [(1, "3", 7), (2, "3", 7), (3, "3", 7)]
-    leaders = []
-    watcher = nodes.follower()
-    nodes[watcher].on_leader(leaders.append)
-    old = nodes.leader()
-    nodes.isolate(old)
-    nodes.run(1500)
-    assert leaders[-1] == nodes[watcher].leader != old
-
-
-def check_quorum_lost_and_back(with_leader):
-    nodes = Nodes()
-    alone = nodes.leader() if with_leader else nodes.follower()
-    events = []
-    nodes[alone].on_quorum_lost(lambda: events.append(("lost", nodes.testbed.now_ms)))
-    nodes[alone].on_quorum(lambda: events.append(("back", nodes.testbed.now_ms)))
-    nodes.run(1000)
-    assert events == []
-    began_ms = nodes.testbed.now_ms
-    nodes.isolate(alone)
-    nodes.run(2000)
-    assert [name for name, _ in events] == ["lost"]
-    assert events[0][1] - began_ms <= nodes[alone].quorum_bound_ms + CALL_MS
-    assert nodes[alone].leader is None and not nodes[alone].is_leader
+    cluster = nodes[node_id]
+    nodes.do(cluster.set("sent", 1))
+    nodes.testbed.cut = {(other, node_id) for other in (1, 2, 3)}  # it is heard, but hears nobody
+    raises(raftnow.Indeterminate, nodes.do, cluster.set("sent", 2), 3100)
+    raises(raftnow.Unavailable, nodes.do, cluster.set("unsent", 1), 3100)
+    raises(raftnow.Unavailable, nodes.do, cluster.get("sent"), 3100)
+    assert nodes.do(cluster.get("sent", stale=True), TURN_MS) == 1
     nodes.isolate()
-    nodes.run(1500)
-    assert [name for name, _ in events] == ["lost", "back"]
+    nodes.run(1000)
+    assert nodes.do(cluster.items()) == [("sent", 2)]
 
 
-def test_quorum_callbacks_fire_within_the_bound():
-    check_quorum_lost_and_back(True)
-    check_quorum_lost_and_back(False)
+def test_call_waits_for_a_quorum_that_returns_in_time():
+    nodes = Nodes()
+    nodes.isolate(1, 2, 3)
+    nodes.run(2000)
+
+    async def heal():
+        await nodes.sleep(1500)
+        nodes.isolate()
+
+    assert nodes.do(together(nodes[1].add("a"), nodes[2].get("b", 5), heal()), 3000) == [1, 5, None]
+
+
+def test_more_calls_than_the_queues_hold_wait_for_their_turn():
+    nodes = Nodes()
+    cluster = nodes[nodes.follower()]
+    count = 3 * CAPACITY
+    assert nodes.do(together(*[cluster.add("n") for _ in range(count)]), 3000) == list(
+        range(1, count + 1)
+    )
+    assert nodes.do(together(*[cluster.get("n") for _ in range(30)]), 3000) == 30 * [count]
+
+
+def test_cancelled_writes_that_were_not_sent_are_never_committed():
+    nodes = Nodes()
+    node_id = nodes.follower()
+    nodes.isolate(node_id)
+    nodes.run(500)
+
+    async def cancel():
+        tasks = [asyncio.create_task(nodes[node_id].add("n")) for _ in range(CAPACITY + 2)]
+        await nodes.sleep(50)
+        for task in tasks:
+            task.cancel()
+        nodes.isolate()
+        await nodes.sleep(500)
+        return await nodes[node_id].add("n")
+
+    assert nodes.do(cancel(), 2000) == 1
+
+
+def test_every_call_lets_other_tasks_run():
+    nodes = Nodes()
+    for node_id in (1, 2, 3):
+        nodes.do(nodes[node_id].set("key", node_id))
+    for node_id in [other for other in (1, 2, 3) if other != nodes.leader()]:
+        nodes.testbed.at_leader(membership.change_role, node_id, LEARNER)
+    cluster = nodes[nodes.leader()]  # the only voter confirms a read at once
+
+    async def nothing():
+        pass
+
+    async def has_yielded(call):
+        other = asyncio.create_task(nothing())
+        await call
+        return other.done()
+
+    for call in (cluster.get("key"), cluster.get("key", stale=True), cluster.items(stale=True)):
+        assert nodes.do(has_yielded(call))
+    assert nodes.do(has_yielded(cluster.watch().__anext__()))
+
+
+# Watchers.
+
+
+async def collect(watcher, pairs):
+    async for pair in watcher:
+        pairs.append(pair)
+
+
+def test_watch_yields_the_current_values_and_then_only_changes():
+    nodes = Nodes()
+    nodes.do(nodes[1].update({"t/b": 2, "t/a": 1, "u": 3}))
+    nodes.run(100)
+    one, some, every = [], [], []
+
+    async def scenario():
+        cluster = nodes[2]
+        tasks = [
+            asyncio.create_task(collect(watcher, pairs))
+            for watcher, pairs in (
+                (cluster.watch(5), one),
+                (cluster.watch(prefix="t/"), some),
+                (cluster.watch(), every),
+            )
+        ]
+        for changes in ({"u": 3}, {5: 1}, {5: 1}, {5: True}, {"t/a": None}, {5: None}):
+            await nodes[3].update(changes)
+            await nodes.sleep(100)
+        for task in tasks:
+            task.cancel()
+
+    nodes.do(scenario(), 2000)
+    assert one == [("5", None), ("5", 1), ("5", True), ("5", None)] and one[2][1] is True
+    assert some == [("t/a", 1), ("t/b", 2), ("t/a", None)]
+    assert every == some[:2] + [("u", 3)] + one[1:3] + some[2:] + one[3:]
+
+
+def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellations():
+    """Values only grow, so a watcher that went back or repeated itself would show it."""
+    nodes = Nodes()
+    store = nodes.testbed[1].driver.state_machine
+    random = Rng(1)
+    values = iter(range(1, 1 << 20))
+
+    def change(target, count):
+        for _ in range(count):
+            key = "%s\n%d" % ("ab"[random.below(2)], random.below(40))
+            is_set = random.below(3)
+            target.apply(set_command(key, next(values)) if is_set else delete_command(key))
+
+    async def follow(watcher, copy, latest):
+        async for key, value in watcher:
+            if value is None:
+                del copy[key]
+            else:
+                assert value > latest.get(key, 0)
+                copy[key] = latest[key] = value
+
+    async def scenario(prefix):
+        watcher, copy, latest = nodes[1].watch(prefix=prefix), {}, {}
+        for number in range(1, 61):
+            task = asyncio.create_task(follow(watcher, copy, latest))
+            if random.below(4):
+                change(store, (1, 3, 90)[random.below(3)])
+            else:
+                other = KeyValueStore()
+                other.restore(store.snapshot())
+                change(other, 10)
+                store.restore(other.snapshot())
+            for _ in range(random.below(30) if number % 10 else 400):
+                wake_tasks(nodes[1])
+                await asyncio.sleep(0)
+            assert number % 10 or copy == dict(store.items(prefix))
+            assert not task.done()
+            task.cancel()
+
+    for prefix in ("", "a"):
+        nodes.start_app(1)  # a Cluster belongs to one event loop
+        asyncio.run(scenario(prefix))
+
+
+# The cluster's state.
+
+
+def test_nodes_are_the_current_members():
+    nodes = Nodes()
+    cluster = nodes[nodes.leader()]
+    assert [(node.id, node.name, node.voter) for node in cluster.nodes] == [
+        (node_id, "node%d" % node_id, True) for node_id in (1, 2, 3)
+    ]
+    assert cluster.leader == cluster.node and cluster.node in cluster.nodes
+    follower = nodes[nodes.follower()]
+    assert follower.leader != follower.node and follower.leader.id == cluster.node.id
+    node = follower.node
+    nodes.testbed.at_leader(membership.change_role, node.id, LEARNER)
+    assert not node.voter and len(cluster.nodes) == 3
+    nodes.testbed.at_leader(membership.change_role, node.id, REMOVED)
+    assert [one.id for one in cluster.nodes] == [one for one in (1, 2, 3) if one != node.id]
+
+
+def test_isolated_node_loses_its_quorum_within_the_bound_and_regains_it():
+    for choose in (Nodes.leader, Nodes.follower):
+        nodes = Nodes()
+        cluster = nodes[choose(nodes)]
+        assert cluster.has_quorum
+        nodes.isolate(cluster.node.id)
+        nodes.run(QUORUM_BOUND_MS)
+        assert not cluster.has_quorum and cluster.leader is None
+        nodes.isolate()
+        nodes.run(1500)
+        assert cluster.has_quorum and cluster.leader.id == nodes.leader()
 
 
 def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound():
     """Two timeouts add up: the leader's CheckQuorum, then the follower's leader timeout."""
     nodes = Nodes()
     leader, gone = nodes.leader(), nodes.follower()
-    other = [node_id for node_id in (1, 2, 3) if node_id not in (leader, gone)][0]
+    other = nodes.testbed.other_than(gone)
     nodes.isolate(gone)
     nodes.run(500)
-    lost = []
-    nodes[other].on_quorum_lost(lambda: lost.append(nodes.testbed.now_ms))
-    began_ms = nodes.testbed.now_ms
+    assert nodes[other].has_quorum
     nodes.testbed.cut.add((other, leader))
-    for _ in range(2000):
-        nodes.run(1)
-        if lost:
-            break
-    assert lost and lost[0] - began_ms <= nodes[other].quorum_bound_ms + CALL_MS
+    nodes.run(QUORUM_BOUND_MS)
+    assert not nodes[other].has_quorum
 
 
-def test_if_a_callback_raises_it_is_reported_and_the_others_are_called():
+def test_clocks_agree_again_after_a_node_that_has_just_booted_becomes_leader():
+    """The survivor's clock then jumps back, which is why `clock_ms` does not promise otherwise."""
     nodes = Nodes()
-    changes = []
-
-    def fails(key, value):
-        raise RuntimeError("of the app")
-
-    nodes[1].on_change(fails)
-    nodes[1].on_change(lambda key, value: changes.append(value))
-    nodes.do(nodes[1].set(0, 5))
-    assert changes == [5] and [str(error) for error in nodes.errors] == ["of the app"]
-    nodes[1].forget_callbacks()
-    nodes.do(nodes[1].set(0, 6))
-    assert changes == [5]
-
-
-def test_too_many_proposals_at_once_are_rejected_as_busy():
-    nodes = Nodes()
-    results = []
-
-    async def flood():
-        tasks = [asyncio.create_task(nodes[1].add(0, 1)) for _ in range(3 * CAPACITY)]
-        for task in tasks:
-            results.append(await task)
-
-    nodes.do(flood(), 3500)
-    codes = [result.code for result in results]
-    assert set(codes) == {COMMITTED, BUSY} and codes.count(COMMITTED) >= 16
-    assert nodes.do(nodes[2].get(0)) == codes.count(COMMITTED)
-
-
-def test_after_a_snapshot_only_changed_keys_are_reported():
-    nodes = Nodes()
-    state_machine = nodes.testbed[1].driver.state_machine
-    holding([1, 2, 3], state_machine)
-    changes = []
-    nodes[1].on_change(lambda key, value: changes.append((key, value)))
-    state_machine.restore(holding([1, 9, 3, 4]).snapshot())
-    nodes[1].run_callbacks()
-    assert sorted(changes) == [("1", 9), ("3", 4)]
+    nodes.run(2000)
+    leader, booted = nodes.leader(), nodes.follower()
+    survivor = nodes[nodes.testbed.other_than(booted)]
+    before_ms = survivor.clock_ms()
+    nodes.testbed[leader].off()
+    nodes.testbed.boot(booted)
+    nodes.start_app(booted)
+    clock = nodes.testbed[booted].driver.replica.cluster_clock
+    clock.on_heartbeat(0, nodes.testbed.now_ms)  # the testbed's own clock does not restart
+    nodes.run(1000)
+    assert nodes.testbed[booted].raft.role == LEADER and survivor.clock_ms() < before_ms
+    assert abs(survivor.clock_ms() - nodes[booted].clock_ms()) <= 2

@@ -4,24 +4,20 @@ These fixed values also run on MicroPython, where bool is not an int and `struct
 silently. tests/test_cluster_arguments.py draws random ones on CPython.
 """
 
-from raftnow.firmware.cluster import Cluster
-from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.message import LEASE, LINEARIZABLE, STALE
-from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.test_cluster import CALL_MS, Nodes
+from raftnow import Cluster, Error
+from tests.portable.network import raises
+from tests.portable.test_cluster import TURN_MS, Nodes
 
-# Valid arguments for each public method that takes any.
+# Valid positional arguments for each public method that takes any.
 VALID_ARGUMENTS = {
     "set": ("key", 1),
     "add": ("sum", 1),
     "cas": ("key", 1, 2),
+    "update": ({"key": 1},),
     "delete": ("key",),
-    "get": ("key", LINEARIZABLE),
-    "propose": (set_command("key", 1), "key"),
-    "on_change": (lambda key, value: None,),
-    "on_leader": (lambda leader: None,),
-    "on_quorum": (lambda: None,),
-    "on_quorum_lost": (lambda: None,),
+    "get": ("key", "default"),
+    "items": ("k",),
+    "watch": ("key",),
 }
 ODD_VALUES = (
     [None, True, False, 1.0, float("nan"), -1, 3, 256, 257, 1 << 16, 1 << 31, 1 << 70]
@@ -44,23 +40,15 @@ async def use(cluster, name, arguments):
 
 def finish(nodes, coroutine):
     """Run the nodes until `coroutine` finishes. An exception in a node's loop propagates."""
-    result = nodes.do(coroutine, 4000, until_done=True)
-    nodes.run(CALL_MS)
+    result = nodes.do(coroutine, 4000)
+    nodes.run(TURN_MS)
     return result
-
-
-def rejection(nodes, node_id, name, *arguments):
-    """Return the exception that this call raises in the app on `node_id`."""
-    error = finish(nodes, use(nodes[node_id], name, arguments))
-    assert isinstance(error, Exception), (name, arguments)
-    return error
 
 
 def check_still_commits(nodes):
     """Assert that every node still reads and writes, and that no frame was dropped as invalid."""
     for node_id in nodes.seen:
-        nodes[node_id].forget_callbacks()
-        value = finish(nodes, nodes[node_id].add("alive", 1)).value
+        value = finish(nodes, nodes[node_id].add("alive", 1))
         assert value and finish(nodes, nodes[node_id].get("alive")) == value
         assert not any(nodes.testbed[node_id].driver.codec.drops.values())
 
@@ -74,47 +62,27 @@ def test_odd_values_in_any_argument_do_not_reach_the_node():
             for position in range(len(valid)):
                 for odd in ODD_VALUES:
                     arguments = valid[:position] + (odd,) + valid[position + 1 :]
-                    finish(nodes, use(nodes[node_id], name, arguments))
+                    result = finish(nodes, use(nodes[node_id], name, arguments))
+                    if isinstance(result, Exception):
+                        assert isinstance(result, (TypeError, ValueError, Error)), (name, result)
                     nodes.testbed.frames.clear()
             check_still_commits(nodes)
 
 
-def test_get_rejects_everything_but_a_read_level():
+def test_bad_arguments_raise_at_once_even_without_a_quorum():
     nodes = Nodes()
-    node_id = nodes.follower()
-    for odd in ODD_VALUES:
-        assert "get() has no default value" in str(
-            rejection(nodes, node_id, "get", "title", odd)
-        ), odd
-    for level in (STALE, LINEARIZABLE, LEASE):
-        assert finish(nodes, nodes[node_id].get(0, level)) is None
-
-
-def test_propose_rejects_bad_arguments_before_anything_is_sent():
-    nodes = Nodes()
-    node_id = nodes.follower()
-    command = set_command("key", 1)
-    for odd in ("set", 5, [1, 2], None):
-        assert isinstance(rejection(nodes, node_id, "propose", odd), TypeError), odd
-    assert isinstance(rejection(nodes, node_id, "propose", bytes(COMMAND_MAX + 1)), ValueError)
-    assert isinstance(rejection(nodes, node_id, "propose", command, ""), ValueError)
-    assert finish(nodes, nodes[node_id].get("key")) is None
-    assert finish(nodes, nodes[node_id].propose(bytearray(command), "key")).value == 1
-
-
-def test_a_callback_that_cannot_be_called_is_rejected_when_it_is_registered():
-    nodes = Nodes()
-    for name in PUBLIC_NAMES:
-        if name.startswith("on_"):
-            assert "without ()" in str(rejection(nodes, 1, name, None)), name
-
-
-def test_an_error_of_the_state_machine_in_a_read_is_raised_in_the_app():
-    """A custom state machine may accept a key at the call, and raise when the answer is due."""
-    nodes = Nodes()
-    node_id = nodes.follower()
-    values = []
-    nodes.testbed[node_id].driver.state_machine.get = lambda key: values.pop()
-    for call in (("get", 0), ("set", 0, 1)):
-        values.append(0)
-        assert isinstance(rejection(nodes, node_id, *call), IndexError), call
+    nodes.isolate(1)
+    cluster = nodes[1]
+    for call, kind, text in (
+        (cluster.set(2, 1 << 31), ValueError, "32 bits"),
+        (cluster.set("key", None), TypeError, "delete it"),
+        (cluster.set("key", [1]), TypeError, "json.dumps"),
+        (cluster.add("key", 0.5), TypeError, "only an integer"),
+        (cluster.update({"key": 1}, expect=["key"]), TypeError, "dicts"),
+        (cluster.get(""), ValueError, "1 to 32 bytes"),
+        (cluster.items(5), TypeError, "a prefix must be a string"),
+    ):
+        assert text in str(raises(kind, nodes.do, call, TURN_MS)), text
+    raises(TypeError, cluster.watch, 1.5)
+    raises(TypeError, lambda: cluster.watch(prefix=5))
+    assert "not both" in str(raises(TypeError, lambda: cluster.watch("a", prefix="b")))

@@ -1,6 +1,6 @@
 """The cluster clock tracks the leader's clock despite frame delays and crystal drift."""
 
-from raftnow.firmware.cluster_clock import LATE_MS, ClusterClock, difference
+from raftnow.firmware.cluster_clock import ClusterClock, difference
 
 _BEAT_MS = 50
 _WRAP_MS = 1 << 30
@@ -42,10 +42,3 @@ def test_a_leader_with_a_very_different_time_is_followed_at_once():
     clock, _ = follow([1] * 10)
     _, errors = follow([4], leader_ms=500_000_000, begin=2_000_000, clock=clock)
     assert errors == [-4]
-
-
-def test_error_bound_grows_without_leader_contact():
-    assert ClusterClock().error_ms(5, 2) is None
-    clock, _ = follow([1] * 5, begin=0)
-    assert clock.error_ms(4 * _BEAT_MS + 1, 2) == LATE_MS + 1
-    assert clock.error_ms(60_000 + 4 * _BEAT_MS + 1, 2) == LATE_MS + 1201

@@ -180,7 +180,7 @@ def test_a_malformed_command_changes_nothing():
     assert len(whole) == HEAD_SIZE
     for size in range(HEAD_SIZE + 1):
         assert sessions.apply(3, SESSION_COMMAND, whole[:size]) == BAD_COMMAND
-    bad = [(0, 0, 0), (1, 1), (5, 5), (5, WINDOW), (5, 255), (WINDOW, WINDOW), (100, WINDOW)]
+    bad = [(0, 0), (1, 1), (5, 5), (5, WINDOW), (5, 255), (WINDOW, WINDOW), (100, WINDOW)]
     last = COUNTER_LIMIT - WINDOW - 1
     for sequence, waiting in bad + [(last + 1, 0), ((1 << 32) - 1, 0)]:
         assert apply_command(sessions, 3, 1, sequence, waiting) == BAD_COMMAND, (sequence, waiting)

@@ -92,7 +92,7 @@ def test_only_a_leader_with_a_majority_switches_the_output():
 
 
 def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
-    press = """if last is None and cluster.me == 1:
+    press = """if last is None and cluster.node.id == 1:
                 await asyncio.sleep(3)
                 Pin(0).value(0)
                 await asyncio.sleep(0.2)
@@ -114,20 +114,11 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
         eventually(lambda: lamps() == [0, 0, 0])
 
 
-def test_a_button_on_any_board_raises_the_set_point_of_all():
-    source = (EXAMPLES / "setpoint.py").read_text() + REPORTS % (
-        "await asyncio.sleep(1); Pin(BUTTON).value(0); await asyncio.sleep(0.1);"
-        ' Pin(BUTTON).value(1); now = "pressed"'
-    )
-    with ClusterWithApp(source) as running:
-        # Every node presses its button repeatedly; a press without a leader reports an error.
-        for node in running.cluster.nodes:
-            running.wait_for(node, "set-point 6")
-
-
 def test_standby_resumes_measuring_when_the_active_node_fails():
     source = (EXAMPLES / "standby.py").read_text().replace("PERIOD_S = 1", "PERIOD_S = 0.2")
-    with ClusterWithApp(source + REPORTS % "now = await cluster.get(COUNT, 0) or 0") as running:
+    with ClusterWithApp(
+        source + REPORTS % "now = await cluster.get('measurements', 0, stale=True) or 0"
+    ) as running:
         leader = running.leader()
         other = next(node for node in running.cluster.nodes if node != leader)
         eventually(lambda: int(running.now(other) or 0) >= 3)
@@ -162,7 +153,7 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
         running.boards.add("node4", config, files=files, modules=modules())
         running.boards.start("node4")
         for value in (20, 21, 22):
-            running.commits(1, 0, value)
+            running.commits(1, "goal", value)
             running.wait_for(4, "set-point %d" % value)
         assert running.boards.boots("node4") >= 3
         assert "crash" not in running.console(4)
@@ -186,7 +177,7 @@ def test_app_that_raises_is_restarted():
             console = running.wait_for(node, "restarts in 2 s")
             assert 'File "app.py", line 2, in main' in console
             assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
-        assert re.search(r'File "raftnow/firmware/cluster.py", line \d+, in set', console)
+        assert re.search(r'File "raftnow/firmware/store/api.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1
         log = logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
@@ -194,16 +185,12 @@ def test_app_that_raises_is_restarted():
         assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
 
 
-@pytest.mark.parametrize(
-    "begins",
-    ["asyncio.create_task(later(lamp))", "cluster.on_change(lamp); await cluster.add(0, 1)"],
-)
-def test_exception_in_a_task_or_callback_restarts_the_whole_app(begins):
+def test_exception_in_a_task_restarts_the_whole_app():
     """Otherwise the app would silently keep running without that part."""
     source = """
 import asyncio, time
 
-def lamp(*change):
+def lamp():
     raise ValueError("dark")
 
 async def later(function):
@@ -212,12 +199,12 @@ async def later(function):
 
 async def main(cluster):
     try:
-        %s
+        asyncio.create_task(later(lamp))
         await asyncio.sleep(1000)
     finally:
         print("ENDS")
 """
-    with ClusterWithApp(source % begins) as running:
+    with ClusterWithApp(source) as running:
         console = running.wait_for(1, "restarts in 2 s")
         assert "app.py line 5: ValueError: dark" in console and console.count("ENDS") == 2
 
@@ -342,7 +329,7 @@ async def main(cluster):
 BLOCKS = """
 import asyncio, time
 async def main(cluster):
-    while await cluster.get(0, 0) != cluster.me:
+    while await cluster.get(0, stale=True) != cluster.node.id:
         await asyncio.sleep(0.01)
     print("BLOCKS")
     time.sleep(20)
@@ -403,7 +390,7 @@ async def main(cluster):
 HOARDS = """
 import asyncio, raftnow.raft.message
 async def main(cluster):
-    while await cluster.get(0, 0) != cluster.me:
+    while await cluster.get(0, stale=True) != cluster.node.id:
         await asyncio.sleep(0.01)
     raftnow.raft.message.hoard = hoard = []
     while True:
@@ -447,11 +434,10 @@ def test_app_that_leaks_the_memory_of_wifi_is_disabled():
 
 JOINS = """
 import asyncio, network
-from raftnow.raft.message import STALE
 async def main(cluster):
     wlan = network.WLAN(network.STA_IF)
-    while cluster.me == 1:
-        if await cluster.get(0, STALE) and not wlan.isconnected():
+    while cluster.node.id == 1:
+        if await cluster.get(0, stale=True) and not wlan.isconnected():
             wlan.connect("home", "eight letters")
             while not wlan.isconnected():
                 await asyncio.sleep(0.1)
@@ -480,7 +466,7 @@ def test_app_connected_to_a_router_pins_its_node_to_that_channel():
         assert "crash" not in running.console(1)
 
 
-@pytest.mark.parametrize("name", ["buzzer", "rainbow", "thermostat"])
+@pytest.mark.parametrize("name", ["buzzer", "greenhouse", "rainbow", "thermostat", "wall_switch"])
 def test_examples_with_peripherals_run_on_micropython(name):
     with VirtualCluster("parts", nodes=1, app=EXAMPLES / (name + ".py")) as running:
         with Link.to(running.cluster) as link:

@@ -53,12 +53,12 @@ async def main(cluster):
                 file.write(bytes(20000))
         except OSError:
             print("FULL")
-            if cluster.me == 1:
+            if cluster.node.id == 1:
                 raise
         await asyncio.sleep(0)
 """
 BLOCKS_ON_ONE = {
-    "house.py": "import rooms\nasync def main(cluster):\n    rooms.heat(cluster.me)\n",
+    "house.py": "import rooms\nasync def main(cluster):\n    rooms.heat(cluster.node.id)\n",
     "rooms.py": """
 def heat(me):
     while me == 2:

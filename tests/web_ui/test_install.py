@@ -22,13 +22,11 @@ ESP32 = images.KINDS["ESP32"]
 APP = """
 import asyncio
 
-from raftnow.raft.message import STALE
-
 
 async def main(cluster):
-    await cluster.set(cluster.me, 1)
+    await cluster.set(cluster.node.id, 1)
     for key in (1, 2, 3):
-        while not await cluster.get(key, STALE):
+        while not await cluster.get(key, stale=True):
             await asyncio.sleep(0.1)
     print("all three are here")
 """

@@ -56,7 +56,7 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     page.click("#begin")
     leader(page)
     page.click("#tab-app")
-    page.fill("#source", "async def main(cluster):\n    print('täglich', cluster.me)\n")
+    page.fill("#source", "async def main(cluster):\n    print('täglich', cluster.node.id)\n")
     page.click("#share")
     page.get_by_text("Copied").wait_for()
     link = page.evaluate("navigator.clipboard.readText()")

@@ -6,18 +6,35 @@ import warnings
 from collections.abc import Iterator
 from inspect import iscoroutinefunction
 from pathlib import Path
-from typing import TypeGuard
 
-from raftnow.firmware.cluster import Cluster
+from raftnow import Cluster
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError
 
 # The size limit of a compiled app, in bytes. Loading takes twice that much heap, and 20 KB was too
 # much.
 SIZE_MAX = 18 * 1024
-_COROUTINES = {name for name, what in vars(Cluster).items() if iscoroutinefunction(what)}
+_NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
+_COROUTINES = {name for name in _NAMES if iscoroutinefunction(getattr(Cluster, name))}
+# What to write instead of names that are easily guessed.
+_HINTS = {
+    "me": "use `cluster.node.id`",
+    "members": "use `cluster.nodes`",
+    "is_leader": "use `cluster.leader == cluster.node`",
+    "put": "use `await cluster.set(key, value)`",
+    "propose": "use `await cluster.update({key: value})`",
+    "on_change": "use `async for key, value in cluster.watch()`",
+    "on_leader": "check `cluster.leader`",
+    "on_quorum": "check `cluster.has_quorum`",
+    "on_quorum_lost": "check `cluster.has_quorum`",
+}
+_IMPORT_HINTS = {
+    "STALE": "use `await cluster.get(key, stale=True)`",
+    "NoLeader": "catch `raftnow.Unavailable`",
+}
 # A coroutine that is a direct child of one of these AST nodes can never be awaited.
-_NEVER_AWAITED = (ast.Expr, ast.If, ast.While, ast.Compare, ast.BinOp, ast.UnaryOp)
+_NEVER_AWAITED = (ast.Expr, ast.If, ast.While, ast.Assert, ast.FormattedValue)
+_NEVER_AWAITED += (ast.Compare, ast.BinOp, ast.UnaryOp, ast.AugAssign)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
@@ -31,7 +48,8 @@ def checked(path: Path) -> bytes:
         source = path.read_bytes()
     except OSError as error:
         raise BoardError("cannot read %s: %s" % (path, error.strerror)) from None
-    _check_awaits(path, _parsed(path, source))
+    for node, mistake in _mistakes(_parsed(path, source)):
+        raise _source_error(path, node.lineno, mistake)
     return source
 
 
@@ -82,41 +100,74 @@ def _source_error(path, line, what):
     return BoardError("%s%s: %s" % (path, ", line %s" % line if line else "", what))
 
 
-def _check_awaits(path, tree):
-    """Raise BoardError if the app does not await a Cluster coroutine, which would never run."""
-    for function in ast.walk(tree):
-        if isinstance(function, _FUNCTIONS):
+def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.stmt | ast.expr, str]]:
+    """Yield (where, what to do) for each use of the API that cannot work."""
+    parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
+    attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
+    known = {*dir(Cluster), *(node.attr for node in attributes if isinstance(node.ctx, ast.Store))}
+    for node in ast.walk(tree):
+        if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("raftnow"):
+            for alias in node.names:
+                if alias.name in _IMPORT_HINTS:
+                    text = "`%s` is not part of the API: %s"
+                    yield node, text % (alias.name, _IMPORT_HINTS[alias.name])
+    for node in attributes:
+        functions = [outer for outer in _ancestors(node, parents) if isinstance(outer, _FUNCTIONS)]
+        if not _is_cluster(node.value, functions) or node.attr.startswith("_"):
+            continue
+        name, call = ast.unparse(node), parents[node]
+        if node.attr not in known:
+            hint = _HINTS.get(node.attr, "use one of " + ", ".join(_NAMES))
+            yield node, "there is no `%s`: %s" % (name, hint)
+        elif not isinstance(call, ast.Call) or call.func is not node:
+            continue
+        elif node.attr == "watch":
+            if isinstance(parents[call], ast.Expr | ast.Await | ast.For):
+                yield node, "`%s(...)` needs `async for key, value in`" % name
+        elif node.attr in _COROUTINES and _is_never_awaited(call, functions[0], parents):
+            if isinstance(functions[0], ast.AsyncFunctionDef):
+                yield node, "`%s(...)` needs `await`" % name
+            else:
+                text = "`%s(...)` does nothing here: use `asyncio.create_task(%s(...))`"
+                yield node, text % (name, name)
+
+
+def _ancestors(node: ast.AST, parents: dict) -> Iterator[ast.AST]:
+    while node in parents:
+        node = parents[node]
+        yield node
+
+
+def _is_cluster(node: ast.expr, functions: list) -> bool:
+    """Return whether `node`, inside `functions` (innermost first), is the app's Cluster."""
+    if isinstance(node, ast.Name):
+        for function in functions:
             names = _parameters(function)
-            name = names[0] if function.name == "main" and names else "cluster"
-            if name in names and not _is_assigned(name, function):
-                for call, is_async in _unawaited_calls(function, name, True):
-                    method = ast.unparse(call.func)
-                    text = "`%s(...)`" % method
-                    if is_async:
-                        text += " needs `await`"
-                    else:
-                        text += " does nothing here: use `asyncio.create_task(%s(...))`"
-                        text %= method
-                    raise _source_error(path, call.lineno, text)
-
-
-def _unawaited_calls(node: ast.AST, name: str, is_async: bool) -> Iterator[tuple[ast.Call, bool]]:
-    """Yield (call, whether `await` is allowed there) for each unawaited coroutine of `name`."""
-    if isinstance(node, _FUNCTIONS):
-        is_async = isinstance(node, ast.AsyncFunctionDef)
-    for child in ast.iter_child_nodes(node):
-        if isinstance(child, _FUNCTIONS) and name in _parameters(child):
-            continue  # a parameter shadows the name
-        if isinstance(node, _NEVER_AWAITED) and _is_coroutine(child, name):
-            yield child, is_async
-        yield from _unawaited_calls(child, name, is_async)
-
-
-def _is_coroutine(node: ast.AST, name: str) -> TypeGuard[ast.Call]:
-    match node:
-        case ast.Call(func=ast.Attribute(value=ast.Name(id=owner), attr=method)):
-            return owner == name and method in _COROUTINES
+            if _is_assigned(node.id, function):
+                return False
+            if node.id in names:
+                return node.id == (names[0] if function.name == "main" else "cluster")
     return False
+
+
+def _is_never_awaited(call: ast.Call, function: ast.AST, parents: dict) -> bool:
+    """Return True if `call`, or the local variable that gets it, is only used as a plain value."""
+    uses: list[ast.expr] = [call]
+    match parents[call]:
+        case ast.Assign(targets=[ast.Name(id=variable)]):
+            nodes = list(ast.walk(function))
+            if any(isinstance(node, ast.Global | ast.Nonlocal) for node in nodes):
+                return False
+            names = [node for node in nodes if isinstance(node, ast.Name) and node.id == variable]
+            uses = [name for name in names if isinstance(name.ctx, ast.Load)]
+    return all(_is_plain_use(parents[use]) for use in uses)
+
+
+def _is_plain_use(parent: ast.AST) -> bool:
+    match parent:
+        case ast.Call(func=ast.Name(id="print" | "str" | "int") | ast.Attribute(attr="value")):
+            return True  # `value` as in Pin.value
+    return isinstance(parent, _NEVER_AWAITED)
 
 
 def _parameters(function):

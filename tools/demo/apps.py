@@ -12,6 +12,7 @@ from collections.abc import Callable
 from traceback import walk_tb
 
 from raftnow.firmware.apps.runner import BLOCKED, Platform, Run, Runner
+from raftnow.firmware.cluster import wake_tasks
 from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset, Unstoppable
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.node
@@ -136,12 +137,12 @@ class SimulatedPlatform(Platform):
         return self._runner
 
     def _run_tasks(self, run: Run) -> None:
-        """Run the pending callbacks and tasks once. Raises Reset if the app resets the node."""
+        """Run the tasks that are due. Raises Reset if the app resets the node."""
         with self._counting_lines():
             try:
-                run.cluster.run_callbacks()
+                wake_tasks(run.cluster)
                 self._loop.step()
-            except BaseException as error:  # from a callback, or from a pin or timer handler
+            except BaseException as error:  # from a pin or timer handler
                 run.fail(error, self.classify(error))
         if self._chip.interrupts:
             run.fail(Blocked(), BLOCKED)  # the app may have caught it

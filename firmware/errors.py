@@ -1,0 +1,42 @@
+"""The exceptions of the public API, which users import from `raftnow`."""
+
+from raftnow.raft import message as codes
+from raftnow.raft.results import RESULT_TEXTS
+
+
+class Error(Exception):
+    """The base class of the errors that a valid call can raise."""
+
+
+class Unavailable(Error):
+    """There was no leader or no quorum in time. Nothing was changed, and nothing will be."""
+
+
+class Indeterminate(Error):
+    """The write was sent, but its result did not arrive in time.
+
+    It may have been committed, or may be committed later, at most once. Repeating an `add` may
+    therefore count twice.
+    """
+
+
+class Rejected(Error):
+    """The store rejected the write, such as an `add` to a string. Nothing was changed."""
+
+
+class StoreFull(Rejected):
+    """The write needs more space than the store has left. Nothing was changed."""
+
+
+def raise_unless_committed(code: int) -> None:
+    """Raise the exception for the result `code` of a read or a write, unless it is COMMITTED."""
+    if code == codes.COMMITTED:
+        return
+    # An earlier copy may have been applied before the session expired.
+    if code < codes.REJECTED or code == codes.NO_SESSION:
+        kind, code = Indeterminate, codes.INDETERMINATE
+    elif code == codes.NO_LEADER or code == codes.BUSY:
+        kind = Unavailable
+    else:
+        kind = StoreFull if code == codes.FULL else Rejected
+    raise kind(RESULT_TEXTS[code].split(": ", 1)[1])  # the class says what the prefix does

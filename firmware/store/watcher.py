@@ -1,0 +1,98 @@
+"""The iterator that `watch` returns."""
+
+from binascii import b2a_base64
+
+from raftnow.firmware.store.encoding import encode_value
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+    from typing import Any
+
+    from raftnow.firmware.store.kvstore import KeyValueStore
+
+# These bytes occur neither in UTF-8 nor in Base64.
+_KEY = b"\xff"
+_VALUE = b"\xfe"
+
+
+class Watcher:
+    """Yields (key, value) for each watched key that differs from what it has yielded last.
+
+    Nothing is queued for it or refers to it, so a slow reader costs no memory, and `break` needs no
+    clean-up. Waiting for the next pair may be cancelled without losing it.
+
+    Args:
+        follow: See `StoreApi._follow`.
+        key: The only key to watch, or None.
+        prefix: If `key` is None, the beginning of the keys to watch.
+    """
+
+    def __init__(
+        self, follow: "Callable[[int], Awaitable[KeyValueStore]]", key: str | None, prefix: str
+    ) -> None:
+        self._follow = follow
+        self._key = key
+        self._prefix = prefix
+        self._revision = 0  # keys that changed up to this revision are examined, or in `_keys`
+        self._keys: Iterator[str] | None = None  # still to be examined
+        # What was yielded: per key, _KEY, the key, _VALUE, and the value as a line of Base64. This
+        # can be searched like a dict, but needs no object per key. An empty line equals no value,
+        # so the one key is yielded at first even if it is absent.
+        self._yielded = bytearray(b"" if key is None else _KEY + key.encode() + _VALUE + b"\n")
+
+    def __aiter__(self) -> "Watcher":
+        return self
+
+    async def __anext__(self) -> "tuple[str, Any]":
+        while True:
+            # One key per turn of the event loop. No store has the revision 0.
+            store = await self._follow(self._revision if self._keys is None else 0)
+            if self._keys is None:
+                self._keys = self._candidates(store, self._revision)
+                self._revision = store.revision
+            try:
+                key = next(self._keys)
+            except StopIteration:
+                self._keys = None
+                continue
+            value = store.get(key)
+            if self._remember(key, value):
+                return key, value
+
+    def _candidates(self, store: "KeyValueStore", revision: int) -> "Iterator[str]":
+        """Yield the watched keys that may have changed since `revision`."""
+        if self._key is not None:
+            yield self._key
+            return
+        changed = store.changed_since(revision)
+        if changed is not None:
+            for key in changed:
+                if key.startswith(self._prefix):
+                    yield key
+            return
+        # Any key may have been deleted. Go backwards, because `_remember` moves later entries.
+        yielded = self._yielded
+        at = len(yielded)
+        while at:
+            at = yielded.rfind(_KEY, 0, at)
+            yield str(yielded[at + 1 : yielded.find(_VALUE, at)], "utf-8")
+        key = store.next_key("", self._prefix)
+        while key is not None:
+            yield key
+            key = store.next_key(key, self._prefix)
+
+    def _remember(self, key: str, value: "Any") -> bool:
+        """Record that `key` has `value`, and return True if that is a change."""
+        yielded = self._yielded
+        head = _KEY + key.encode() + _VALUE
+        entry = b"" if value is None else head + b2a_base64(encode_value(value))
+        at = yielded.find(head)
+        if at < 0:
+            at = end = len(yielded)
+        else:
+            end = yielded.find(b"\n", at + len(head)) + 1
+        if yielded[at:end] == entry:
+            return False
+        yielded[at:end] = entry
+        return True
