@@ -1,6 +1,7 @@
 """Stopping, replacing and disabling an app on simulated nodes, in virtual time."""
 
 import gc
+from pathlib import Path
 
 import pytest
 
@@ -12,10 +13,11 @@ from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
 from raftnow.tools.boards.apps import pack
 from tests import app_endings
-from tests.demo.test_apps import EXAMPLES, runs, shown
+from tests.demo.test_apps import runs, shown
 from tests.demo.test_world import LEADER_MS
 from tests.portable.network import make_message
 
+EXAMPLES = Path(__file__).parents[2] / "examples"
 IDLE = "async def main(cluster):\n    print('idle')\n"
 RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
 CRASHES_THE_NODE = "async def main(cluster):\n    cluster._replica.raft.tick = None\n"
@@ -119,9 +121,9 @@ def test_app_that_lets_an_outage_escape_restarts_without_backoff_or_rollback():
     world, output = runs(IDLE, 3)
     source = "async def main(cluster):\n    while True:\n        await cluster.add('n')\n"
     push(world, "counts", source)
-    assert world.run_until_true(lambda: world.stores()[1].get("n"), 5000)
+    assert world.run_until_true(lambda: all(report.running_app for report in reports(world)), 9000)
     pushed = reports(world)[0].running_app
-    world.partition([1], [2], [3])
+    world.partition([[1], [2], [3]])
     world.run(13_000)
     assert {text for text in texts(output) if "restarts" in text} == {"counts.py restarts in 1 s"}
     assert any("line 3: Unavailable: no leader" in text for text in texts(output))

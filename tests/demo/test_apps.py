@@ -1,13 +1,8 @@
 """Apps on simulated nodes: pins, clock, and errors."""
 
-from pathlib import Path
-
 import pytest
 
-from raftnow.firmware.store.kvstore import set_command
 from tests.demo.test_world import LEADER_MS, lives
-
-EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 def runs(source, nodes=1):
@@ -25,25 +20,6 @@ def shown(world, kind="lamp", what="level"):
         for node_id, parts in world.parts().items()
         if parts is not None
     }
-
-
-def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
-    world, _ = runs((EXAMPLES / "lamp.py").read_text(), 3)
-    world.run(500)
-    assert shown(world) == {1: 0, 2: 0, 3: 0}
-    world.set_input(2, 0, 1)
-    world.run(100)
-    world.set_input(2, 0, 0)
-    world.run(500)
-    assert shown(world) == {1: 1, 2: 1, 3: 1}
-    leader = world.leader()
-    world.kill(leader)
-    assert world.run_until_true(world.leader, LEADER_MS) != leader
-    world.run(1000)
-    assert shown(world) == {node_id: 1 for node_id in (1, 2, 3) if node_id != leader}
-    world.start(leader)
-    world.run(2000)
-    assert shown(world) == {1: 1, 2: 1, 3: 1}
 
 
 @pytest.mark.parametrize(
@@ -165,57 +141,3 @@ async def main(cluster):
     ]
     assert shown(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}
     assert shown(world, "lamp", "hz") == {1: 440}
-
-
-@pytest.mark.parametrize(
-    "name, kinds",
-    [
-        ("rainbow", ["lights"]),
-        ("thermostat", ["lamp", "thermometer", "slider"]),
-    ],
-)
-def test_examples_run(name, kinds):
-    world, output = runs((EXAMPLES / (name + ".py")).read_text(), 3)
-    world.run(3000)
-    world.set_input(1, 34, 1)
-    world.set_input(1, 0, 1)
-    world.run(2000)
-    assert [[part["kind"] for part in parts] for parts in world.parts().values()] == 3 * [kinds]
-    assert output == []
-    if name == "thermostat":
-        assert shown(world) == {1: 1, 2: 1, 3: 1}, "the set-point is 30 degrees, the room has 21"
-
-
-def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once():
-    world, output = runs((EXAMPLES / "buzzer.py").read_text(), 3)
-    world.run(500)
-    for node_id in (1, 2, 3):
-        world.set_input(node_id, 0, 1)
-    world.run(500)
-    sounding = ["node%d" % node_id for node_id, level in shown(world).items() if level]
-    assert sounding == [world.stores()[1]["winner"]] and output == []
-
-
-def test_greenhouse_nodes_measure_report_and_ventilate():
-    world, output = runs((EXAMPLES / "greenhouse.py").read_text(), 3)
-    world.run(1000)
-    assert output == [(2, "temp/node3 21.0")] and shown(world)[1] == 0
-    world.propose(2, set_command("limit", 20.5))
-    world.run(500)
-    assert shown(world)[1] == 1
-
-
-def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back():
-    world, output = runs((EXAMPLES / "wall_switch.py").read_text(), 3)
-    world.run(500)
-    world.partition([1], [2, 3])
-    for expected in (1, 0, 1):
-        world.set_input(1, 0, 1)
-        world.run(50)
-        assert shown(world) == {1: expected, 2: 0, 3: 0}
-        world.set_input(1, 0, 0)
-        world.run(2500)
-        assert shown(world)[1] == expected
-    world.heal()
-    world.run(3000)
-    assert shown(world) == {1: 1, 2: 1, 3: 1} and output == []

@@ -316,6 +316,6 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
 
 def test_entry_that_ends_inside_its_fence_is_rejected():
     sessions = opened(ALICE)
-    data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0, 0))
+    data = commands_entry(1, 1, 0, fence=metadata_fence(0, 0))
     for size in range(len(data) + 1):
         assert sessions.apply(2, SESSION_COMMAND, data[:size]) == BAD_COMMAND

@@ -117,7 +117,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
 def test_standby_resumes_measuring_when_the_active_node_fails():
     source = (EXAMPLES / "standby.py").read_text().replace("PERIOD_S = 1", "PERIOD_S = 0.2")
     with ClusterWithApp(
-        source + REPORTS % "now = await cluster.get('measurements', 0, stale=True) or 0"
+        source + REPORTS % "now = await cluster.get('measurements', 0, stale=True)"
     ) as running:
         leader = running.leader()
         other = next(node for node in running.cluster.nodes if node != leader)

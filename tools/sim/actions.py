@@ -74,6 +74,7 @@ class Proposal:
     code: int | None = None
     index: int = 0
     term: int = 0
+    output: int | None = None  # the state machine's, if the command was committed
 
     @property
     def took_ms(self):
@@ -261,11 +262,12 @@ class Actions:
         self.checks.proposed(proposal)
         return proposal
 
-    def end_proposal(self, proposal: Proposal, code: int, index: int, term: int, output: int = 0):
+    def end_proposal(self, proposal: Proposal, code: int, index: int, term: int, output: int):
         """Record the result that the proposer received."""
         proposal.code, proposal.index, proposal.term = code, index, term
         proposal.answered_us = self.now_us
         if code == COMMITTED:
+            proposal.output = output
             self.checks.told(index)
         self._note(b"told", proposal.node, pack("<BII", code, index, term))
         self.checks.answers.append(proposal)

@@ -35,6 +35,7 @@ def _write(proposal) -> Write:
         returned_us=proposal.answered_us,
         code=code,
         index=proposal.index,
+        value=proposal.output,
     )
 
 

@@ -69,7 +69,7 @@ class Write:
         returned_us: None if `code` is INDETERMINATE: the write may be applied at any later time.
         code: The result code (raft/message.py).
         index: The log index that the client was told, or 0.
-        value: The sum that an `add` returned, or None if the client did not get one.
+        value: The output that the client got, or None: the sum for an `add`, otherwise 0.
     """
 
     client: str
@@ -141,7 +141,7 @@ def check(history: OperationHistory) -> None:
         states.append(state)
         if write.code not in (code, INDETERMINATE):
             raise NotLinearizable("%s: the result should be: %s" % (write, RESULT_TEXTS[code]))
-        if write.value not in (total, None):
+        if write.value not in (total or 0, None):
             raise NotLinearizable("%s: returned %s instead of %s" % (write, write.value, total))
     _check_reads(history, states)
 

@@ -52,6 +52,7 @@ class Notes:
             returned_us=None if code == INDETERMINATE else now_us(),
             code=code,
             index=command.log_index,
+            value=command.output if code == COMMITTED else None,
         )
         self.history.writes.append(write)
 

@@ -1,0 +1,96 @@
+"""The example apps, tested as users test theirs. tests/virtual runs them on MicroPython."""
+
+from pathlib import Path
+
+import pytest
+
+import raftnow
+from raftnow.testing import Simulation
+
+EXAMPLES = Path(__file__).parent.parent / "examples"
+BUTTON, LAMP = 0, 2
+
+
+def started(name, **options):
+    sim = Simulation(EXAMPLES / (name + ".py"), **options)
+    sim.run_until(lambda: sim.leader)
+    sim.run(0.5)
+    return sim
+
+
+def levels(sim, pin=LAMP):
+    return [node.pin(pin) for node in sim.nodes]
+
+
+def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
+    with started("lamp") as sim:
+        assert levels(sim) == [0, 0, 0]
+        sim.node(2).click(BUTTON)
+        sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=1)
+        leader = sim.leader
+        sim.kill(leader)
+        sim.run(2)
+        assert levels(sim) == [node != leader for node in sim.nodes]
+        sim.restart(leader)
+        sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=2)
+
+
+def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back():
+    with started("wall_switch") as sim:
+        sim.partition([1])
+        for expected in (1, 0, 1):
+            sim.node(1).click(BUTTON, 0.05)
+            assert levels(sim) == [expected, 0, 0]
+            sim.run(2.5)
+            assert levels(sim) == [expected, 0, 0]
+        sim.heal()
+        sim.run(3)
+        assert levels(sim) == [1, 1, 1]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
+    with started("buzzer", seed=seed) as sim:
+        for _ in range(2):
+            for node in sim.nodes:
+                node.press(BUTTON)
+            sim.run(0.5)
+            assert [node.name for node in sim.nodes if node.pin(4)] == [sim.get("winner")]
+            sim.run(1)
+            assert levels(sim, 4) == [0, 0, 0]
+            sim.delete("winner")
+
+
+def test_greenhouse_nodes_measure_report_and_ventilate():
+    with started("greenhouse", nodes=4, allow=raftnow.Error) as sim:
+        fan, log, _, bed = sim.nodes
+        assert sorted(log.output) == ["temp/node3 21.0", "temp/node4 21.0"] and not fan.pin(LAMP)
+        bed.set_sensor(4, 28.1)
+        sim.run_until(lambda: fan.pin(LAMP), timeout=6)
+        sim.set("limit", 28.1)
+        sim.run_until(lambda: not fan.pin(LAMP), timeout=1)
+        assert log.output[-1] == "temp/node4 28.1"
+        sim.chaos(5)
+        sim.set("limit", 20.5)
+        sim.run_until(lambda: fan.pin(LAMP))
+
+
+def test_knob_of_any_thermostat_sets_the_goal_of_all():
+    with started("thermostat") as sim:
+        sim.run(2)
+        assert levels(sim) == [0, 0, 0]
+        sim.node(1).set_sensor(34, 1)
+        sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=3)
+        assert sim.get("goal") == 30
+
+
+def test_rooms_of_the_house_reach_the_goal():
+    with started("house") as sim:
+        sim.set("goal", 18.5)
+        sim.run_until(lambda: [sim.get("room %d" % node.id) for node in sim.nodes] == 3 * [18.5])
+
+
+def test_rainbow_visits_every_node():
+    with started("rainbow") as sim:
+        for node in sim.nodes:
+            sim.run_until(lambda node=node: any(map(any, node.pixels(5))), timeout=3)
