@@ -270,7 +270,7 @@ class Actions:
             proposal.output = output
             self.checks.told(index)
         self._note(b"told", proposal.node, pack("<BII", code, index, term))
-        self.checks.answers.append(proposal)
+        self.checks.note_answer(proposal)
 
     @action("client TIME")
     def client(self, result_timeout_ms: float):

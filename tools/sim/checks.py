@@ -177,6 +177,10 @@ class Checks(SafetyChecks):
     def proposed(self, proposal):
         self._proposal_counts[proposal.command] = self._proposal_counts.get(proposal.command, 0) + 1
 
+    def note_answer(self, proposal) -> None:
+        """Check the result of `proposal` after the current event."""
+        self.answers.append(proposal)
+
     def told(self, index):
         """Record that a client knows the entry at `index` to be committed."""
         self.known_commit_index = max(self.known_commit_index, index)
