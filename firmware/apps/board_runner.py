@@ -75,7 +75,7 @@ class BoardPlatform(Platform):
                 try:
                     _run_until_complete(_create_task(main_task))
                     return
-                except BaseException as error:  # from a callback, or an interrupt between tasks
+                except BaseException as error:  # an interrupt between tasks
                     if not (watch.is_running or watch.is_interrupting):
                         raise  # an error in the node, or the user's Ctrl-C
                     run.fail(error, self.classify(error))

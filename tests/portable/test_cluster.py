@@ -353,3 +353,17 @@ def test_clocks_agree_again_after_a_node_that_has_just_booted_becomes_leader():
     nodes.run(1000)
     assert nodes.testbed[booted].raft.role == LEADER and survivor.clock_ms() < before_ms
     assert abs(survivor.clock_ms() - nodes[booted].clock_ms()) <= 2
+
+
+def test_clock_pauses_instead_of_stepping_back_a_little():
+    nodes = Nodes()
+    node_id = nodes.follower()
+    nodes.isolate(node_id)
+    before_ms = nodes[node_id].clock_ms()
+    for _ in range(8):  # enough heartbeats to be believed
+        clock = nodes.testbed[node_id].driver.replica.cluster_clock
+        clock.on_heartbeat(before_ms - 100, nodes.testbed.now_ms)
+    nodes.run(60)
+    assert nodes[node_id].clock_ms() == before_ms
+    nodes.run(60)
+    assert nodes[node_id].clock_ms() == before_ms + 20
