@@ -33,7 +33,8 @@ SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed images
 
 .DEFAULT_GOAL := help
-.PHONY: help demo flash viewer web setup test test-all lint sim fuzz shrink explore spec powercuts mutants \
+.PHONY: help demo flash viewer web setup test test-all test-realtime test-compute \
+	lint sim fuzz shrink explore spec powercuts mutants \
 	soak mqtt home-assistant bench ram regen screenshots platforms docs lock images qt clean
 
 help: ## show this list
@@ -61,7 +62,15 @@ test: $(VENV)/test.installed images ## run the fast tests
 	@$(PYTEST) -m "not slow" $(ARGS)
 
 test-all: test lint $(VENV)/docs.installed ## also run the linters and the slow tests
-	@$(PYTEST) -m slow $(ARGS)
+	@$(MAKE) --no-print-directory -j 2 test-realtime test-compute
+
+# Virtual boards and browsers have real timeouts. The tests that only compute use the CPU time that
+# they leave, so they cannot starve them.
+test-realtime:
+	@$(PYTEST) -n 3 -m realtime $(ARGS)
+
+test-compute:
+	@nice -n 10 $(PYTEST) -n 2 -m "slow and not realtime" $(ARGS)
 
 lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/stubs.installed ## check format, style, layers and types
 	@$(BIN)/ruff format --check --quiet .

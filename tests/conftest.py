@@ -23,13 +23,22 @@ settings.load_profile("no time limits")
 pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt.plugin"]
 
 
-def pytest_collection_modifyitems(items):
-    """Run all tests of a file in one process, since they may share expensive fixtures."""
+# Slow tests with these folders or files in their path run processes that have real timeouts.
+_REALTIME = {"boards", "client", "demo", "terminal", "virtual", "web_ui"}
+_REALTIME |= {"test_headless.py", "test_window_system.py"}
+
+
+@pytest.hookimpl(tryfirst=True)  # before `-m` selects tests
+def pytest_collection_modifyitems(config, items):
+    """Mark the real-time tests, and keep each file in one process to share its fixtures."""
     # The longest files start first, so that no worker is left running alone at the end. The install
     # page has real timeouts, so it waits until the many processes of virtual clusters are gone.
     items.sort(key=lambda item: item.path.stem != "test_install")
     items.sort(key=lambda item: item.path.parent.name not in ("boards", "virtual"))
     for item in items:
+        path = item.path.relative_to(config.rootpath)
+        if item.get_closest_marker("slow") and _REALTIME.intersection(path.parts):
+            item.add_marker(pytest.mark.realtime)
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
