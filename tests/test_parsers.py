@@ -7,6 +7,7 @@ marked xfail(strict) until the bug is fixed.
 import gc
 import inspect
 import json
+import struct
 import tracemalloc
 
 import pytest
@@ -286,10 +287,11 @@ class AnyRecord(Journal):
 
 @pytest.mark.parametrize(
     "kind, payload, why",
-    [(kind, b"", "has 0 bytes") for kind in (1, 3, 4, 5, 6, 7)]
+    [(kind, b"", "has 0 bytes") for kind in (1, 3, 4, 5, 6, 7, 8)]
     + [
         (1, b"\xff" * 8, "beyond 2"),
-        (7, bytes((1, 0, 0, 0, 1, 0, 0, 0, 6, 0)), "unknown kind 6"),
+        (7, struct.pack("<IIBIB", 1, 1, 6, 0, 0), "unknown kind 6"),
+        (8, struct.pack("<I", 1), "an applied entry is missing"),
         (2, b"", "unknown record type 2"),
     ],
 )

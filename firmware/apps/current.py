@@ -78,6 +78,8 @@ class AppManager:
         raft = self._replica.raft
         metadata = raft.sessions.metadata
         app, before, patch = metadata[APP], metadata[PREVIOUS_APP], metadata[PATCH]
+        if self._is_on_trial:
+            self._check_patch(now_ms)  # first, while `_patch` is still the one that runs
         missing = 0
         if raft.is_current():
             if app != self.running_app:
@@ -89,8 +91,6 @@ class AppManager:
                 if self.deployment().holds(patch):
                     self._numbers.set(nvs.PATCH, patch)
                     self._patch = patch
-        if self._is_on_trial:
-            self._check_patch(now_ms)
         due_ms = now_ms + _RARELY_MS
         if self._restart_ms and self._patch == self._restart_with:
             if now_ms >= self._restart_ms:

@@ -12,11 +12,11 @@ from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.world import World
 
 
-def endure(seeds: range, seconds: float = SHORT_S) -> set[str]:
+def endure(seeds: range, seconds: float = SHORT_S, **settings) -> set[str]:
     """Run the phase in a new cluster for each seed, and return the timers that expired."""
     expired = set()
     for seed in seeds:
-        world = World(seed, 3)
+        world = World(seed, 3, settings=settings)
         settle(world)
         endurance = Endurance(world, seconds)
         endurance.play()
@@ -60,7 +60,7 @@ def test_session_lost_at_the_end_of_an_epoch_is_detected(monkeypatch):
 def test_one_way_follower_without_witnesses_is_detected(monkeypatch):
     monkeypatch.setattr(Peers, "_repeat_questions", lambda *_: None)
     with pytest.raises(Violation, match="every node follows the leader"):
-        endure(range(40))
+        endure(range(40), relay=False)  # a relay node would help it
 
 
 @pytest.mark.slow
