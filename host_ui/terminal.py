@@ -8,6 +8,7 @@ from textual.app import App
 from textual.binding import Binding
 from textual.widgets import DataTable, Footer, Input, Label, RichLog
 
+from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.store_text import shortened
 from raftnow.host_ui.model.filter import Filter, FilterError
@@ -169,7 +170,7 @@ def _state(model, link):
 
 
 def _shown(value):
-    return "–" if value is None else shortened(printable(str(value)), LETTERS_MAX)
+    return "–" if value is None else shortened(printable(format_text(value)), LETTERS_MAX)
 
 
 def _row(model, node_id, keys):

@@ -12,7 +12,7 @@ import tempfile
 from raftnow.firmware.store.kvstore import set_command
 from tests.portable.test_gateway import GatewayTestbed
 
-VALUES = {"a b": 3, "lamp": "on", "ü/+#": "hello"}
+VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
 
 def found():
@@ -41,7 +41,7 @@ async def main():
             message = json.loads(text)
             taken = module.DISCOVERY_SCHEMA(message)  # raises if invalid; drops unknown fields
             assert message.keys() <= taken.keys(), (topic, message.keys() - taken.keys())
-        assert components == {"binary_sensor", "number", "sensor", "switch", "text"}
+        assert components == {"binary_sensor", "button", "number", "sensor", "switch", "text"}
         await home.async_stop(force=True)
     print("Home Assistant accepts all discovery messages")
 

@@ -101,9 +101,9 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
 
 
 def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
-    """After 'set light on', 'set light 0' stores the string "0", which is truthy in an app."""
+    """After 'set light dim', 'set light 0' stores the string "0", which is truthy in an app."""
     monkeypatch.setattr(commands, "is_running", lambda path: False)
-    assert "holds a string" not in raftnow("set", "light", "on")[1]
+    assert "holds a string" not in raftnow("set", "light", "dim")[1]
     code, output = raftnow("set", "light", "0")
     assert code == 0 and "for an integer, delete it first" in output
     assert raftnow("delete", "light")[0] == 0

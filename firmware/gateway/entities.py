@@ -25,9 +25,14 @@ from raftnow.firmware.gateway.mqtt import (
 )
 from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES, encode_key
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.text import HEX, format_text, parse_text
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 from raftnow.raft.results import RESULT_TEXTS
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Value
 
 _GONE_S = const(10)  # without a gateway for this long, the broker says "offline" and drops commands
 # A command is not retried after this long, as a late effect would surprise.
@@ -44,11 +49,9 @@ _STALE_MAX = const(64)  # retained topics queued for correction; a resync finds 
 _RESYNC_MS = const(30_000)  # minimum interval between resyncs
 _RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
-_OPTIONS: dict[str, dict] = {
-    "switch": {"payload_on": "1", "payload_off": "0"},
-    "number": {"min": -(2**31), "max": 2**31 - 1, "mode": "box"},
-    "text": {"min": 1, "max": 128},
-}
+_TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # the longest value as text, in bytes
+# {type of a value: its default component}
+_COMPONENTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
 
 
 class BrokerConnection:
@@ -128,10 +131,10 @@ class BrokerConnection:
     # Publishing to the broker.
 
     def _value(self, key):
-        """Return the value of `key`. A switch that was never set is off."""
+        """Return the value of `key`. A switch or button that was never set is off."""
         value = self._replica.state_machine.get(key)
-        if value is None and self._entities.get(key, {}).get("component") == "switch":
-            return 0
+        if value is None and self._entities.get(key, {}).get("component") in ("switch", "button"):
+            return False
         return value
 
     def _collect_changes(self) -> None:
@@ -184,9 +187,9 @@ class BrokerConnection:
             self._published, self._health, self._revision = {}, {}, 0
             self._client.subscribe({self._base + "+/+": STATE_OPTIONS})
 
-    def _publish_value(self, key: str, value: object) -> None:
+    def _publish_value(self, key: str, value: "Value | None") -> None:
         topic = "%sstore/%s" % (self._base, level(key))
-        self._client.publish(topic, "" if value is None else str(value))
+        self._client.publish(topic, _payload(value))
 
     def _publish_change(self, key, before, value):
         """Publish that `key` changed from `before` to `value`. None means a missing key."""
@@ -196,11 +199,9 @@ class BrokerConnection:
         name = "store_" + identifier(key)
         if old_component != component and old_component:
             self._forget(old_component, name)
-        if old_component == component or not component:
+        if not component or type(before) is type(value):
             return
-        options: dict = dict(_OPTIONS.get(component, {}))
-        if component == "switch" and isinstance(value, str):
-            options = {"payload_on": "on", "payload_off": "off"}
+        options = _default_options(component, value)
         if not component.endswith("sensor"):
             options.update({"command_topic": self._base + state + "/set", "qos": 1})
         options.update(self._entities.get(key, {}))
@@ -212,12 +213,7 @@ class BrokerConnection:
         """Return the Home Assistant component (entity type), or None if the key is missing."""
         if value is None:
             return None
-        component = self._entities.get(key, {}).get("component")
-        if component:
-            return component
-        if value == "on" or value == "off":
-            return "switch"
-        return "text" if isinstance(value, (str, bytes)) else "number"
+        return self._entities.get(key, {}).get("component") or _COMPONENTS[type(value)]
 
     def _publish_health(self):
         """Publish the leader and the reachability of each node."""
@@ -280,6 +276,8 @@ class BrokerConnection:
                 "manufacturer": "raftnow",
             },
         }
+        if component == "button":  # it has no state
+            del config["state_topic"]
         config.update(options)
         self._forget(component, name, json.dumps(config))
 
@@ -296,7 +294,7 @@ class BrokerConnection:
         session.
         """
         try:
-            text = str(data, "utf-8") if len(data) <= VALUE_MAX_BYTES else None
+            text = str(data, "utf-8") if len(data) <= _TEXT_MAX else None
         except ValueError:
             text = ""
         levels = topic[len(self._base) :].split("/") if topic.startswith(self._base) else []
@@ -326,7 +324,7 @@ class BrokerConnection:
         Return an item for `_stale`, or None if the text is current or cannot be from a gateway.
         """
         try:
-            key, before = key_of(name), typed(None, text)
+            key, before = key_of(name), parse_text(text)
             encode_key(key)
         except ValueError:
             return None
@@ -337,7 +335,7 @@ class BrokerConnection:
             is_gone = node < codes.FIRST_CLIENT_ID and node not in self._members()
             return (node, None) if is_gone else None
         value = self._value(key)
-        if part != "store" or value is not None and text == str(value):
+        if part != "store" or text == _payload(value):
             return None
         component = self._component(key, before)
         is_replaced_anyway = key not in self._published and component == self._component(key, value)
@@ -369,7 +367,7 @@ class BrokerConnection:
             if not text:
                 raise ValueError("the value is empty")
             key = key_of(name)
-            command = set_command(key, typed(self._replica.state_machine.get(key), text))
+            command = set_command(key, parse_text(text, self._value(key)))
         except ValueError as error:
             self._finish(str(error))
             return
@@ -385,24 +383,23 @@ class BrokerConnection:
             self._client.acknowledge(number)
 
 
-def typed(present, text):
-    """Convert `text` to the type of `present`, the key's current value.
+def _payload(value: "Value | None") -> str:
+    """Format a value for its state topic. ON and OFF are what all of Home Assistant expects."""
+    if isinstance(value, bool):
+        return "ON" if value else "OFF"
+    return "" if value is None else format_text(value)
 
-    If the key is missing (None), digits become an integer and anything else a string.
 
-    Raises:
-        ValueError: The key holds an integer, and `text` is not one.
-    """
-    if isinstance(present, str):
-        return text
-    integer, _, fraction = text.strip().partition(".")
-    digits = integer[1:] if integer[:1] in ("-", "+") else integer
-    if is_decimal(digits) and not fraction.strip("0"):
-        return int(integer)
-    if present is None:
-        return text
-    text = "it must be an integer, like the current value (%r): for a string, delete it first"
-    raise ValueError(text % present)
+def _default_options(component: str, value: "Value") -> dict:
+    """Return the options with which `component` can show and change values of this type."""
+    if component == "number":
+        step = 0.01 if isinstance(value, float) else 1
+        return {"min": -(2**31), "max": 2**31 - 1, "step": step, "mode": "box"}
+    if component == "text":  # 255 is Home Assistant's limit
+        return {"min": 1, "max": 255 if isinstance(value, bytes) else VALUE_MAX_BYTES}
+    if component in ("switch", "binary_sensor") and type(value) is int:
+        return {"payload_on": "1", "payload_off": "0"}
+    return {}
 
 
 def level(text):

@@ -1,8 +1,8 @@
 """Parsing and formatting of the store's keys, values and commands (firmware/store/kvstore.py)."""
 
+import contextlib
 import json
 
-from raftnow.firmware.gateway.entities import typed
 from raftnow.firmware.store.encoding import decode_value, encode_key
 from raftnow.firmware.store.kvstore import (
     ADD,
@@ -15,6 +15,7 @@ from raftnow.firmware.store.kvstore import (
     parse,
     set_command,
 )
+from raftnow.firmware.store.text import format_text, parse_text
 from raftnow.host_ui.client.printing import printable
 from raftnow.raft.message import (
     COMMAND,
@@ -138,9 +139,9 @@ def read_key(text: str) -> Key:
 
 
 def read_values(what: str, present: Value, *texts: str) -> list[Value]:
-    """Parse the operands of a write from text.
+    """Parse the operands of a write from text, by the rule of firmware.store.text.
 
-    A key keeps the type of its current value. For a missing key, digits are parsed as an integer.
+    In a cas, "nothing" stands for a missing key, unless the key holds a string.
 
     Args:
         what: The operation, one of CHANGES.
@@ -148,36 +149,32 @@ def read_values(what: str, present: Value, *texts: str) -> list[Value]:
         texts: The value, preceded by the expected value for a cas.
 
     Raises:
-        ValueError: If an integer is required and the text is not one.
+        ValueError: A text cannot take the type that is required.
     """
     names = ("expected value", "value")[-len(texts) :]
     return [_read(what, present, *one) for one in zip(names, texts, strict=False)]
 
 
-def _read(what, present, name, text):
-    if isinstance(present, str) and what != "add":
-        return text
-    if text == _NOTHING and what != "add":
+def _read(what: str, present: Value, name: str, text: str) -> Value:
+    if what == "add":
+        with contextlib.suppress(ValueError):
+            if type(parse_text(text)) is not bool and type(delta := parse_text(text, 0)) is int:
+                return delta
+        raise ValueError("%s must be an integer, not “%s”" % (name, text))
+    if what == "cas" and text == _NOTHING and not isinstance(present, str):
         return None
     try:
-        return typed(0 if what == "add" else present, text)
-    except ValueError:
-        if present is None and what != "add":
-            return text  # characters that only look like digits, such as ²
-        why = "%s must be an integer%s, not “%s”%s"
-        reason, hint = "", ""
-        if what != "add":
-            reason = ", like the current value (%s)" % value_text(present)
-            hint = ": for a string, delete the key first"
-        raise ValueError(why % (name, reason, text, hint)) from None
+        return parse_text(text, present)
+    except ValueError as error:
+        raise ValueError("%s “%s” %s" % (name, text, error)) from None
 
 
 def value_text(value: Value) -> str:
-    """Format a value or a key's name for a message: 34, 21.5, true, "on", b'\\x01', nothing."""
+    """Format a value or a key's name for a message: 34, 21.5, true, "on", hex:01, nothing."""
     if value is None:
         return _NOTHING
     if isinstance(value, bytes):
-        return repr(value)
+        return format_text(value)
     return printable(json.dumps(value, ensure_ascii=False))
 
 

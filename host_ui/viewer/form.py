@@ -55,7 +55,7 @@ class Form(QWidget):
         self.key = self._field("key", "lamp", "An integer, or a name of at most 32 bytes.")
         tip = "If the current value differs, nothing changes. To expect no value, type: nothing"
         self.expected = self._field("if it is", "34", tip)
-        tip = "An integer, or a string of at most 128 bytes. Integer values stay integers."
+        tip = "Such as 34, 21.5, true, hex:01ff or a string. A key keeps its type."
         self.value = self._field("value", "34", tip)
         tip = "The node that forwards the write to the leader. Leave it empty for any node."
         self.node = self._field("node", "any", tip)

@@ -12,6 +12,7 @@ from PyQt6.QtWidgets import (
     QTableWidgetItem,
 )
 
+from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.store_text import entry_text, key_text, shortened, value_text
 from raftnow.host_ui.model.model import Model
@@ -256,7 +257,7 @@ def _held(model, node, key, newest, now_ms) -> Cell:
     if node.store is None:
         return Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
     value = node.store.get(key)
-    text = NOTHING if value is None else printable(str(value))
+    text = NOTHING if value is None else printable(format_text(value))
     tip = f"{value_text(value)}, after entry {node.values_index}"
     if not isinstance(value, int):
         text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)

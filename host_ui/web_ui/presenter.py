@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
@@ -115,7 +116,7 @@ class Presenter:
         return [
             [
                 str(key),
-                str(newest[1][key]),
+                format_text(newest[1][key]),
                 [node for node in model.node_ids() if model.differs(node, key, newest[1])],
             ]
             for key in model.keys()

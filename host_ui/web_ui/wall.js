@@ -4,7 +4,7 @@
 import { make, set } from "./topology.js";
 
 const KINDS = ["switch", "number", "text"];
-const ON_OFF = { 1: "0", 0: "1", on: "off", off: "on" };
+const ON_OFF = { 1: "0", 0: "1", true: "false", false: "true", on: "off", off: "on" };
 const NOTICE_MS = 4000;
 
 /** `tiles` and `choices` are container elements, `sendCommand` is the source's, `name` is the cluster's. */
@@ -77,7 +77,7 @@ export class Wall {
 
 function usual(value) {
   if (value in ON_OFF) return "switch";
-  return /^-?\d+$/.test(value) ? "number" : "text";
+  return /^-?\d+(\.\d+)?$/.test(value) ? "number" : "text";
 }
 
 // Each factory returns [tile element, function that displays a value].
@@ -88,14 +88,15 @@ const TILES = {
     tile.onclick = () => change(ON_OFF[value] ?? "0");
     const show = (now) => {
       value = now;
-      set(tile, { ariaChecked: String(now !== "0" && now !== "off") });
+      set(tile, { ariaChecked: String(!["0", "false", "off"].includes(now)) });
     };
     return [tile, show];
   },
 
   number(name, change) {
     const shown = make("output");
-    const step = (by) => () => change(String(Number(shown.value) + by));
+    // Keep the number of decimals: in binary floating point, 1.1 - 1 is 0.10000000000000009.
+    const step = (by) => () => change((Number(shown.value) + by).toFixed(shown.value.split(".")[1]?.length ?? 0));
     const less = make("button", { textContent: "−", ariaLabel: `${name}: less`, onclick: step(-1) });
     const more = make("button", { textContent: "+", ariaLabel: `${name}: more`, onclick: step(1) });
     const tile = make("div", { className: "tile" }, make("span", {}, name), less, shown, more);

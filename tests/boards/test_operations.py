@@ -296,7 +296,7 @@ def write_and_read(demo):
         (("set", "lamp", "off", "--if", "on"), "committed as entry"),
         (("set", "2", "22.0"), "committed as entry"),
         (("add", "2", "-26"), "committed as entry"),
-        (("set", "2", "ON"), "value must be an integer, like the current value (-4), not “ON”"),
+        (("set", "2", "warm"), "value “warm” must be a number, like the current value (-4)"),
         (("set", "k" * 33, "1"), "must have 1 to 32 bytes"),
         (("delete", "x"), "committed as entry"),
     ):

@@ -31,41 +31,26 @@ def test_a_key_can_be_typed_as_it_is_shown(key):
     assert read_key(str(key)) == str(key)
 
 
-@pytest.mark.parametrize(
-    "text,present,value",
-    [
-        ("22", 21, 22),
-        ("22.0", 21, 22),
-        ("-4", 0, -4),
-        (" 7 ", 0, 7),
-        ("22.0", "off", "22.0"),
-        ("nothing", "off", "nothing"),
-        ("nothing", 21, None),
-        ("22", None, 22),
-        ("ON", None, "ON"),
-        ("21.5", None, "21.5"),
-        ("²34", None, "²34"),
-    ],
-)
-def test_parsed_value_keeps_the_type_of_the_current_value(text, present, value):
-    (again,) = read_values("set", present, text)
-    assert again == value and type(again) is type(value)
+def test_text_of_the_wrong_type_is_rejected_with_advice():
+    with pytest.raises(ValueError, match=r"^value “warm” must be a number, like .*\(21\): for"):
+        read_values("set", 21, "warm")
 
 
-@pytest.mark.parametrize("text", ["21.5", "ON", "", "1e3", "²", "0x10"])
-def test_integer_key_rejects_a_non_integer_value(text):
-    with pytest.raises(ValueError, match=f"an integer, like the current value .*, not “{text}”"):
-        read_values("set", 21, text)
+def test_nothing_is_a_missing_key_only_in_a_cas():
+    assert read_values("set", None, "nothing") == ["nothing"]
+    assert read_values("cas", 21, "21", "nothing") == [21, None]
+    assert read_values("cas", "off", "nothing", "on") == ["nothing", "on"]
 
 
 def test_add_needs_an_integer_and_cas_uses_the_current_type():
     assert read_values("add", "on", "22.0") == [22]
-    with pytest.raises(ValueError, match="value must be an integer, not “on”"):
-        read_values("add", None, "on")
+    for text in ("on", "1.5", "x"):
+        with pytest.raises(ValueError, match=f"value must be an integer, not “{text}”"):
+            read_values("add", None, text)
     assert read_values("cas", "on", "34", "35") == ["34", "35"]
     assert read_values("cas", None, "nothing", "35") == [None, 35]
-    with pytest.raises(ValueError, match="^expected value must"):
-        read_values("cas", 1, "on", "35")
+    with pytest.raises(ValueError, match="^expected value “x” must"):
+        read_values("cas", 1, "x", "35")
     assert read_values("delete", 1) == []
 
 
@@ -92,7 +77,7 @@ def test_invalid_key_is_explained():
         ("cas", "lamp", (None, 1), 'set "lamp" to 1 if it is nothing'),
         ("cas", "lamp", (1, None), 'delete "lamp" if it is 1'),
         ("cas", "t", (True, 21.1), 'set "t" to 21.1 if it is true'),
-        ("set", "raw", (b"\x1b",), r"""set "raw" to b'\x1b'"""),
+        ("set", "raw", (b"\x1b",), r"""set "raw" to hex:1b"""),
         ("delete", "lamp", (), 'delete "lamp"'),
     ],
 )

@@ -1,9 +1,13 @@
 """Simulated nodes use a real MQTT broker."""
 
+import json
+from functools import partial
+
 import pytest
 
 from raftnow.firmware.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.store_text import is_same
 from raftnow.raft.message import STALE
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.gateway import gateway_settings_at
@@ -23,12 +27,50 @@ def test_gateway_fails_over_when_the_active_one_loses_power(tmp_path):
             Link.to(demo.cluster) as link,
         ):
             person = MqttUser(broker, "demo")
-            person.until(lambda: person.last("store/lamp") == "0")
+            person.until(lambda: person.last("store/lamp") == "OFF")
             active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
             demo.world.kill(active)
-            person.want("lamp", "1")
-            person.until(lambda: person.last("store/lamp") == "1")
+            person.want("lamp", "ON")
+            person.until(lambda: person.last("store/lamp") == "ON")
             assert "offline" not in person.told["online"]
+    finally:
+        broker.kill()
+
+
+@pytest.mark.slow
+@pytest.mark.needs("broker")
+def test_float_and_switch_flow_both_ways_without_configuration(tmp_path):
+    broker = Mosquitto(tmp_path)
+    try:
+        with (
+            Demo(3, file=tmp_path / "cluster.toml", gateway=broker.settings()) as demo,
+            Link.to(demo.cluster) as link,
+        ):
+            person = MqttUser(broker, "demo")
+
+            def is_set(key: str, value: float) -> bool:
+                person.process()  # keeps the connection alive
+                return link.set(None, key, value, WAIT_S).state == "committed"
+
+            def is_stored(key: str, value: float) -> bool:
+                store = link.read(link.wait_leader(WAIT_S), WAIT_S).values_as(dict)
+                return store is not None and is_same(store.get(key), value)
+
+            person.until(lambda: is_set("goal", 21.5) and is_set("pump", True))
+            person.until(lambda: person.last("store/goal") == "21.5")
+            person.until(lambda: person.last("store/pump") == "ON")
+            number = "homeassistant/number/raftnow_demo/store_goal/config"
+            switch = "homeassistant/switch/raftnow_demo/store_pump/config"
+            person.until(lambda: person.last(number) and person.last(switch))
+            assert json.loads(person.told[number][-1])["step"] < 1
+
+            for key, text, value in (
+                ("goal", "19", 19.0),
+                ("goal", "21.5", 21.5),
+                ("pump", "OFF", False),
+            ):
+                person.want(key, text)
+                person.until(partial(is_stored, key, value))
     finally:
         broker.kill()
 

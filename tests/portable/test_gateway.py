@@ -1,8 +1,10 @@
 """The MQTT gateway: one node is active, and another takes over when it fails."""
 
+import json
+
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
-from raftnow.firmware.gateway.entities import identifier, key_of, level, typed
+from raftnow.firmware.gateway.entities import identifier, key_of, level
 from raftnow.firmware.gateway.gateway import (
     ACTIVE,
     NO_ROUTER,
@@ -12,12 +14,14 @@ from raftnow.firmware.gateway.gateway import (
 )
 from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.text import parse_text
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import holding, raises
 from tests.portable.testbed import Testbed
 
-SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": {"lamp": {"component": "switch"}}}
+ENTITIES = {"lamp": {"component": "switch"}, "bell": {"component": "button"}}
+SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": ENTITIES}
 
 
 class GatewayTestbed(Testbed):
@@ -94,10 +98,10 @@ def test_follower_becomes_the_active_gateway():
     testbed.until(lambda: testbed.retained("store/lamp"))
     assert testbed.retained("online") == "online"
     assert testbed.retained("leader") == str(testbed.leader().number)
-    assert testbed.retained("store/lamp") == "0", "a switch whose key was never set"
+    assert testbed.retained("store/lamp") == "OFF", "a switch whose key was never set"
     assert "homeassistant/switch/raftnow_demo/store_lamp/config" in testbed.broker.kept
     testbed.request_write("lamp", "1")
-    testbed.until(lambda: testbed.retained("store/lamp") == "1")
+    testbed.until(lambda: testbed.retained("store/lamp") == "ON")
     testbed.write(7)
     testbed.until(lambda: testbed.retained("store/0") == "7")
 
@@ -245,7 +249,8 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     for node in testbed.on():  # more changes than the change log holds
         holding(values, node.driver.state_machine)
     testbed.until(lambda: testbed.retained("store/gone") is None)
-    assert all([testbed.retained("store/" + key) == str(values[key]) for key in values])
+    for key, value in values.items():
+        assert parse_text(testbed.retained("store/" + key), value) == value
     assert max([looked_ms.count(ms) for ms in looked_ms]) <= 5
     testbed.run(2000)
     looked_ms.clear()
@@ -327,7 +332,7 @@ def test_queued_writes_are_received_gradually():
 
 def test_everything_is_republished_when_home_assistant_starts():
     testbed = GatewayTestbed()
-    testbed.until(lambda: testbed.retained("store/lamp") == "0")
+    testbed.until(lambda: testbed.retained("store/lamp") == "OFF")
     testbed.broker.kept.clear()
     testbed.broker.publish_to_client("homeassistant/status", "online")
     testbed.until(lambda: testbed.retained("store/lamp") and testbed.retained("node/3"))
@@ -336,19 +341,62 @@ def test_everything_is_republished_when_home_assistant_starts():
 def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
     answers = []
-    for key, text in (("1", "0"), ("1", "22.5"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
+    for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
     testbed.until(lambda: len([1 for topic, _ in testbed.broker.said if "result" in topic]) >= 6)
     answers = [text for topic, text in testbed.broker.said if topic == "raftnow/demo/result"]
-    assert "1 to 22.5: it must be an integer" in answers[1]
+    assert "1 to warm: must be a number" in answers[1]
     assert not testbed[testbed.gateway_id()].driver.state_machine.get(1)
 
 
-def test_a_value_keeps_its_type():
-    assert [typed(3, text) for text in ("5", " -5.0 ", "+7")] == [5, -5, 7]
-    assert typed("a", "5") == "5" and typed(None, "5") == 5 and typed(None, "on") == "on"
-    for text in ("ON", "22.5", "", "-", "1e3"):
-        raises(ValueError, typed, 3, text)
+def discovered(testbed, component, key):
+    """Return the discovery message of `key` as a `component`, or None."""
+    text = testbed.broker.kept.get(
+        "homeassistant/%s/raftnow_demo/store_%s/config" % (component, key)
+    )
+    return text and json.loads(text)
+
+
+def test_each_type_is_written_and_discovered_without_configuration():
+    testbed = GatewayTestbed()
+    longest = "hex:" + "ff" * 128
+    for key, text, value, payload, component in (
+        ("goal", "21.5", 21.5, "21.5", "number"),
+        ("goal", "21", 21.0, "21.0", "number"),
+        ("pump", "ON", True, "ON", "switch"),
+        ("pump", "0", False, "OFF", "switch"),
+        ("raw", longest, b"\xff" * 128, longest, "text"),
+    ):
+        testbed.request_write(key, text)
+        testbed.until(lambda: testbed.retained("store/" + key) == payload)  # noqa: B023
+        stored = testbed.leader().driver.state_machine.get(key)
+        assert stored == value and type(stored) is type(value)
+        assert discovered(testbed, component, key)["command_topic"].endswith(key + "/set")
+    assert "payload_on" not in discovered(testbed, "switch", "pump"), "ON is the default"
+
+
+def test_key_that_changes_its_type_changes_its_entity():
+    testbed = GatewayTestbed()
+    for key, value, component, option, expected in (
+        ("k", 21, "number", "step", 1),
+        ("k", 21.0, "number", "step", 0.01),
+        ("k", True, "switch", "qos", 1),
+        ("k", "on", "text", "max", 128),
+        ("lamp", 1, "switch", "payload_on", "1"),
+        ("lamp", True, "switch", "payload_on", None),
+    ):
+        testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
+        testbed.run(500)
+        found = [one for one in ("number", "switch", "text") if discovered(testbed, one, key)]
+        assert found == [component]
+        assert discovered(testbed, component, key).get(option) == expected
+
+
+def test_button_exists_before_its_key_and_sets_it_to_true():
+    testbed = GatewayTestbed()
+    testbed.until(lambda: discovered(testbed, "button", "bell"))
+    testbed.request_write("bell", "PRESS")
+    testbed.until(lambda: testbed.leader().driver.state_machine.get("bell") is True)
 
 
 def test_keys_round_trip_through_topics():

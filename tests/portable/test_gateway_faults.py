@@ -1,6 +1,6 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
-from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_of, level, typed
+from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_of, level
 from raftnow.firmware.gateway.gateway import ACTIVE
 from raftnow.firmware.gateway.mqtt import RECEIVE_MAXIMUM
 from raftnow.firmware.store.kvstore import set_command
@@ -411,7 +411,3 @@ def test_removed_node_loses_its_entity():
     testbed.at_leader(membership.change_role, number, REMOVED)
     testbed.run(3000)
     assert config not in testbed.broker.kept and testbed.retained("node/%d" % number) is None
-
-
-def test_only_ascii_digits_make_a_number():
-    assert [typed(None, text) for text in ("3", "²", "٣")] == [3, "²", "٣"]

@@ -146,7 +146,7 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
         assert do(one, qtbot, "add", "guests", 2).startswith("✓")
-        there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "on"}
+        there = {"0": "0", "1": "0", "2": "0", "3": "0", "4": "0", "guests": "2", "lamp": "true"}
         for node in range(5):
             qtbot.waitUntil(lambda b=node: column(one, b) == there)
         assert "does not hold an integer" in do(one, qtbot, "add", "lamp", 1)
@@ -155,7 +155,7 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         one.form.what.setCurrentText("set")
         for key, value, wrong, words in (
             ("k" * 33, 1, one.form.key, "must have 1 to 32 bytes"),
-            ("guests", "two", one.form.value, "must be an integer, like the current value (2)"),
+            ("guests", "two", one.form.value, "must be a number, like the current value (2)"),
         ):
             fill(one, 3, key, value)
             one.form.submit()

@@ -27,17 +27,17 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         Link.to(running.cluster) as link,
     ):
         user = MqttUser(broker, "served")
-        user.until(lambda: user.last("store/lamp") == "0")
+        user.until(lambda: user.last("store/lamp") == "OFF")
         assert user.last("online") == "online"
-        user.want("lamp", "1")
-        user.until(lambda: user.last("store/lamp") == "1")
+        user.want("lamp", "ON")
+        user.until(lambda: user.last("store/lamp") == "ON")
         assert link.set(None, 2, 34, WAIT_S).state == "committed"
         user.until(lambda: user.last("store/2") == "34")
 
         active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
         running.kill(active)
-        user.want("lamp", "0")
-        user.until(lambda: user.last("store/lamp") == "0")
+        user.want("lamp", "OFF")
+        user.until(lambda: user.last("store/lamp") == "OFF")
         assert "offline" not in user.told["online"]
         found = status.collect(running.cluster)
         assert found["gateway"]["active"] != active and found["gateway"]["since_s"] < WAIT_S

@@ -1,0 +1,88 @@
+"""Values as text: one rule for the command line, the viewer, the web UI and MQTT.
+
+Text takes the type that its key already has, if it can. For a new key, it takes the type that it
+looks like:
+
+    21           an integer
+    21.5, 1e-3   a float
+    true, OFF    a boolean: true, on, press, false or off, in any case
+    hex:01ff     bytes
+    hello        a string
+"""
+
+from binascii import hexlify, unhexlify
+
+from raftnow.firmware.config_values import is_decimal
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Value
+
+HEX = "hex:"
+_TRUE = ("true", "on", "press")  # Home Assistant's buttons send PRESS
+_FALSE = ("false", "off")
+
+
+def parse_text(text: str, current: "Value | None" = None) -> "Value":
+    """Convert `text` to a value for a key whose value is `current`, or None if it is new.
+
+    A key changes its type in one case only: a fraction makes an integer a float. So a typing error
+    cannot give an app a string where it expects a number.
+
+    Raises:
+        ValueError: The key has a type that `text` cannot take.
+    """
+    if isinstance(current, str):
+        return text
+    word = text.strip().lower()
+    value = _literal(word)
+    if current is None:
+        return text if value is None else value
+    if isinstance(current, bytes):
+        if isinstance(value, bytes):
+            return value
+        wanted = "bytes (such as hex:01ff)"
+    elif isinstance(current, bool):
+        if value in (0, 1):
+            return bool(value)
+        wanted = "true or false"
+    elif value is None or isinstance(value, bytes):
+        wanted = "a number"
+    elif isinstance(current, float):
+        return float(word if type(value) is int else value)  # a huge int would raise OverflowError
+    elif isinstance(value, float):
+        digits, _, fraction = word.partition(".")
+        if not fraction.strip("0") and _is_integer(digits):
+            return int(digits)  # exact, although a chip's float has only 24 bits
+        return int(value) if abs(value) < 1 << 24 and not value % 1 else value
+    else:
+        return int(value)
+    template = "must be %s, like the current value (%s): for another type, delete the key first"
+    raise ValueError(template % (wanted, format_text(current)))
+
+
+def format_text(value: "Value") -> str:
+    """Convert `value` to text. The inverse of `parse_text`, for a key of the same type."""
+    if isinstance(value, bytes):
+        return HEX + hexlify(value).decode()
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _literal(word: str) -> "int | float | bytes | None":
+    """Return the number, boolean or bytes that the lower-case `word` looks like, if any."""
+    if word in _TRUE or word in _FALSE:
+        return word in _TRUE
+    if _is_integer(word):
+        return int(word)
+    if word.startswith(HEX):
+        digits = word[len(HEX) :]
+        return None if len(digits) % 2 or digits.strip("0123456789abcdef") else unhexlify(digits)
+    # float() accepts more, such as "nan" and "1_0", and not the same on both interpreters.
+    mantissa, has_exponent, exponent = word.partition("e")
+    if _is_integer(mantissa.replace(".", "", 1)) and (not has_exponent or _is_integer(exponent)):
+        return None if mantissa[:2] in (".-", ".+") else float(word)
+    return None
+
+
+def _is_integer(word: str) -> bool:
+    return is_decimal(word[1:] if word[:1] in ("-", "+") else word)

@@ -1,0 +1,57 @@
+"""The conversion between text and values, which must be the same on both interpreters."""
+
+from raftnow.firmware.store.encoding import encode_value
+from raftnow.firmware.store.text import format_text, parse_text
+from raftnow.tools.sim.rng import Rng
+from tests.portable.network import raises
+
+
+def check(current, *cases):
+    for text, expected in cases:
+        value = parse_text(text, current)
+        assert value == expected and type(value) is type(expected), (text, current, value)
+
+
+def test_text_for_a_new_key_takes_the_type_that_it_looks_like():
+    check(None, ("21", 21), (" -4 ", -4), ("+7", 7), ("21.5", 21.5), ("21.0", 21.0), ("1e3", 1e3))
+    check(None, ("-.5", -0.5), ("ON", True), ("PRESS", True), ("False", False), ("hex:1F", b"\x1f"))
+    strings = ("", "-", ".", "e", "1e", ".-5", "1.2.3", "nan", "inf", "1_0", "0x10", "²", "٣")
+    check(None, *[(text, text) for text in strings + (" Warm", "hex:1", "hex:zz")])
+
+
+def test_text_takes_the_type_of_the_current_value():
+    check(False, ("1", True), ("0", False), ("1.0", True), ("on", True), ("OFF", False))
+    check(0.5, ("21", 21.0), ("on", 1.0))
+    check(3, ("-5.0", -5), ("2147483647.00", 2147483647), ("1e3", 1000), ("ON", 1), ("off", 0))
+    check("a", ("5", "5"), (" on", " on"), ("hex:01", "hex:01"))
+
+
+def test_fraction_makes_an_integer_a_float():
+    check(21, ("21.5", 21.5), ("25e-2", 0.25))
+
+
+def test_text_that_cannot_take_the_current_type_is_rejected():
+    for current in (True, 3, 0.5, b"a"):
+        for text in ("warm", "", "nan", "hex:1"):
+            raises(ValueError, parse_text, text, current)
+    for text, current in (("2", True), ("hex:01", True), ("hex:01", 3), ("1", b"a")):
+        raises(ValueError, parse_text, text, current)
+
+
+def test_formatted_value_is_parsed_as_the_same_value():
+    for value in (True, False, 0, -(2**31), 21.1, 21.0, 1e-7, 3e38, b"", b"\0\xff", "warm"):
+        for current in (None, value):
+            assert encode_value(parse_text(format_text(value), current)) == encode_value(value)
+
+
+def test_random_text_gives_a_storable_value_or_a_value_error():
+    rng = Rng(1)
+    parts = ("1", "0", "9" * 40, ".", "-", "+", "e", "E", " ", "_", "hex:", "f", "on", "²")
+    for _ in range(1000):
+        text = "".join([rng.pick(parts) for _ in range(rng.below(5))])
+        assert parse_text(text) is not None
+        for current in (True, 3, 0.5, b"a"):
+            try:
+                encode_value(parse_text(text, current))
+            except ValueError:
+                pass
