@@ -165,7 +165,7 @@ class Storage(Protocol):
         ...
 
     def needs_compaction(self) -> bool:
-        """Return True if space must be reclaimed, so the next save must be a `rewrite`."""
+        """Return True if space must be reclaimed, so the driver must call `rewrite`."""
         ...
 
     def rewrite(

@@ -6,9 +6,9 @@ medium. The journal defines what the records mean. Nodes use
 """
 
 from raftnow.raft.message import const
-from raftnow.raft.wire import COMMAND_MAX
 
-RECORD_MAX = COMMAND_MAX + 32 + 13  # bytes: header, payload, checksum
+# In bytes, with header and checksum. Time goes by the record, and eight of these fill a sector.
+RECORD_MAX = const(508)
 _ENDURANCE = const(100_000)  # erase cycles of a NOR flash sector, according to data sheets
 _YEAR_S = const(31_536_000)
 _ERASES_MIN = const(8)  # fewer erases are too few to estimate a rate

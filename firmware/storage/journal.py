@@ -40,7 +40,7 @@ _GENERATION = const(6)
 _ENTRIES = const(7)
 _APPLIED = const(8)  # applied index u32, if no record of entries has carried it
 _ENTRIES_HEAD = const(13)
-_CHUNK = const(160)
+_CHUNK = _PAYLOAD_MAX - 12
 
 # The minimum and maximum payload size of each record type, in bytes.
 SIZES = {
@@ -61,11 +61,14 @@ class Journal:
         storage: The firmware.storage.base.JournalStorage that holds the records.
         generation: The cluster's generation, as read by `recover`. It is written along with the
             next identity record.
+        keep_alive: None, or a function that is called before each record, so that a leader can
+            send heartbeats during a long write. It must not use the journal.
     """
 
     def __init__(self, storage):
         self.storage = storage
         self.generation = 1
+        self.keep_alive = None
         self._sequence = 0
         self._identity = None
         self._epoch = 0
@@ -217,6 +220,8 @@ class Journal:
         self._append(SNAPSHOT, 12 + len(chunk))
 
     def _append(self, kind, length):
+        if self.keep_alive is not None:
+            self.keep_alive()
         buf = self._buf
         self._sequence += 1
         pack_into("<BBBHI", buf, 0, _MARK, _head_check(length, kind), kind, length, self._sequence)
