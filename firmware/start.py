@@ -20,7 +20,7 @@ from raftnow.firmware.storage.files import Files
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
 
-_APPS = ("app.py", "app.mpy")
+_APPS = ("app.py", "app.bundle")  # the second is app_files.FLASHED, which costs heap to import
 
 
 def start(collect):

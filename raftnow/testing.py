@@ -20,7 +20,7 @@ from typing import Any, Self
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.results import RESULT_TEXTS
-from raftnow.tools.boards.apps import load, unpack
+from raftnow.tools.boards.apps import sources
 from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
 from raftnow.tools.sim.checks import Violation
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
@@ -132,7 +132,7 @@ class Simulation:
     too.
 
     Args:
-        app: The path of the app: a Python file, or a folder of them.
+        app: The path of the app: a Python file, or a folder, which may have a `lib`.
         nodes: The number of nodes, or their names.
         seed: Determines every random choice, also those of the app's `random` module.
         allow: The exceptions that the app may raise. It is then restarted, as on a board.
@@ -164,7 +164,7 @@ class Simulation:
         self._console: list[str] = []
         self._chaos_calls = 0
         self._world = _World(self, seed, len(names))
-        self._world.own_app = unpack(load(Path(app), is_source=True))
+        self._world.own_app = sources(Path(app))
         pairs = zip(self._world.nodes.values(), names, strict=True)
         self.nodes: list[SimulationNode] = [
             SimulationNode(self, node, name) for node, name in pairs

@@ -53,7 +53,7 @@ def check(words):
 @pytest.mark.parametrize("page", PAGES)
 def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    for name in ("app.py", "count.py", "file"):
+    for name in ("app.py", "count.py", "file", "weather"):
         (tmp_path / name).touch()
     within = re.findall(r"`((?:make|raftnow) [^`]+)`", (ROOT / page).read_text())
     commands = [*blocks(page), *map(shlex.split, within)]

@@ -4,10 +4,12 @@ The number is derived from the SHA-256 of the bundle of modules that `raftnow ap
 
     "lamp 1234 rooms 567" newline | the .mpy file of lamp, which has `main` | the .mpy file of rooms
 
-Simulated nodes get source files instead. Chunks are stored in their order of arrival, so that none
-is buffered in memory or written twice:
+A module in a package has a name like "microdot/__init__". Simulated nodes get source files instead.
+Chunks are stored in their order of arrival, so that none is buffered in memory or written twice:
 
     chunks, APP_CHUNK_MAX bytes each | position of each chunk, u8 each | size of the app u16
+
+`raftnow flash --app` writes a file of the same format, which is app number 0.
 
 `files` is always a firmware.storage.files.Files, or a simulated one.
 """
@@ -24,12 +26,14 @@ from raftnow.raft.wire import BODY_MAX, BODY_SIZES
 APP_CHUNK_MAX = BODY_MAX - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
+FLASHED = "app.bundle"  # the file of app 0
 _FILES = "program."  # file name prefix, followed by the number
 _NEW = _FILES + "new"  # an app that is incomplete or not yet verified
 _FOLDER = "/program"
 _MISSING = const(0xFF)
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
 _IS_FILE = const(0x8000)
+_IS_FOLDER = const(0x4000)
 
 
 def number_of(digest):
@@ -40,6 +44,13 @@ def number_of(digest):
 def count_chunks(total):
     """Return the number of chunks in an app of `total` bytes."""
     return (total + APP_CHUNK_MAX - 1) // APP_CHUNK_MAX
+
+
+def file_data(bundle: bytes) -> bytes:
+    """Return the contents of the file that holds `bundle`, with its chunks in order."""
+    count = count_chunks(len(bundle))
+    padding = bytes(count * APP_CHUNK_MAX - len(bundle))
+    return bundle + padding + bytes(range(count)) + len(bundle).to_bytes(2, "little")
 
 
 def numbers(files):
@@ -201,7 +212,7 @@ class AppFile:
 
 def load(files, number):
     """Open app `number` as an AppFile. Raises OSError or ValueError if that fails."""
-    return AppFile(files, _FILES + str(number))
+    return AppFile(files, _FILES + str(number) if number else FLASHED)
 
 
 def mount(files, number):
@@ -238,7 +249,12 @@ class AppFileSystem:
 
     def __init__(self, app):
         self._app = app
-        head = self._app.read(0).split(b"\n")[0]
+        head = b""
+        for at in range(0, app.total, APP_CHUNK_MAX):
+            head += app.read(at)
+            if b"\n" in head:
+                break
+        head = head.split(b"\n")[0]
         words = str(head, "utf8").split()
         if not words or len(words) % 2:
             raise ValueError("the app's header is invalid")
@@ -257,9 +273,13 @@ class AppFileSystem:
         self._app.close()
 
     def stat(self, path):
-        if path not in self._spans:
-            raise OSError(errno.ENOENT)
-        return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        if path in self._spans:
+            return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        path += "/"
+        for file in self._spans:
+            if file.startswith(path):
+                return (_IS_FOLDER, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        raise OSError(errno.ENOENT)
 
     def open(self, path, mode):
         return _Module(self._app, *self._spans[path])

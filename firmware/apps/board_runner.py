@@ -1,6 +1,7 @@
 """The MicroPython platform for firmware.apps.runner, which defines the rules for running apps.
 
-It runs either the app that was deployed to the cluster, or the board's local /app.py.
+It runs the app that was deployed to the cluster. If there is none, it runs the board's local app:
+an /app.py that the user has copied there, or else the one from `raftnow flash --app`.
 """
 
 import asyncio
@@ -125,7 +126,7 @@ class BoardPlatform(Platform):
     # The Platform interface.
 
     def load(self, number: int) -> list[str]:
-        if not number:
+        if not number and "app.py" in os.listdir("/"):
             return ["app"]
         from raftnow.firmware.apps import app_files
 

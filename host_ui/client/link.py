@@ -288,6 +288,11 @@ class Link:
         """Return a time in seconds that stops while the host is suspended or simulated time is."""
         return time.monotonic() - self._clock.behind_ms() / 1000
 
+    @property
+    def is_simulated(self) -> bool:
+        """True if the nodes are simulated. Their collector says so in its first response."""
+        return self.client.subscription.state is not None
+
     def leader(self):
         """Return the leader's id, or None if no leader has been seen in the last second."""
         if self.client.leader is None:

@@ -36,9 +36,7 @@ class AppDrop:
         Raises:
             ValueError: The app cannot be loaded.
         """
-        self._name, bundle, self._number = self._load(
-            path, self._link.client.subscription.state is not None
-        )
+        self._name, bundle, self._number = self._load(path, self._link.is_simulated)
         nodes = [node.node_id for node in model.nodes.values() if not node.silent]
         self._push = Push(self._link.client, self._number, bundle, nodes)
         self._show_text(f"sending {self._name} to {len(nodes)} nodes")

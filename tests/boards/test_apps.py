@@ -6,7 +6,8 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.tools.boards import BoardError, provision
-from raftnow.tools.boards.apps import MODULES, load
+from raftnow.tools.boards.apps import load
+from raftnow.tools.boards.modules import MODULES
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli
 

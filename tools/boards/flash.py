@@ -41,7 +41,7 @@ class Flasher:
         reporter: A tools.boards.reporter.ConsoleReporter, or an object with the same methods.
         image: A MicroPython image file. Defaults to the official image for each chip.
         role: The role, NODE or COLLECTOR, of boards that are not in the cluster file yet.
-        app: The file of an app to install on the nodes.
+        app: The file or folder of an app to install on the nodes.
 
     Raises:
         BoardError: The app has an error.

@@ -116,10 +116,7 @@ def make(hashes: bytes, root: Path = build.ROOT) -> PackedApp:
             modules[path.removesuffix(".py")] = build.compiled("raftnow/" + path, source)
         except ValueError as error:
             raise BoardError("%s cannot be compiled: %s" % (path, error))
-    try:
-        patch = pack(", ".join(changed), modules)
-    except BoardError as error:
-        raise BoardError(_CABLE % error)
+    patch = pack(", ".join(changed), modules)
     check_size(patch.name, len(patch.bundle), SIZE_MAX, _INSTEAD)
     return patch
 

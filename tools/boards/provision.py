@@ -9,12 +9,13 @@ import json
 import re
 from typing import NamedTuple
 
+from raftnow.firmware.apps import app_files
 from raftnow.firmware.storage import nvs
-from raftnow.tools.boards import BoardError, partitions, source
+from raftnow.tools.boards import BoardError, apps, partitions
 from raftnow.tools.boards.serial import SerialBoard
 
 CONFIG = "/config.json"
-_APP, _SOURCE = "/app.mpy", "/app.py"
+_APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"
 _LOGS = ("/boot.log", "/crash.old", "/crash.log")
 _UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
 
@@ -116,17 +117,15 @@ def forget(board):
 
 
 def compiled_app(path):
-    """Compile the app in `path` on the host, because a board lacks the memory to do so.
+    """Compile the app in the file or folder `path`: a board lacks the memory to do so.
 
     Returns:
-        {path on the board: .mpy data}.
+        {path on the board: data}. It is one file, so that an app is replaced atomically.
 
     Raises:
         BoardError: The app is too large, or has an error. The message names the line.
     """
-    module = source.compiled(path, _SOURCE[1:])
-    source.check_app_size(path.name, len(module))
-    return {_APP: module}
+    return {_APP: app_files.file_data(apps.load(path).bundle)}
 
 
 def logs(port):
@@ -157,5 +156,5 @@ def provision(board, files, config):
             board.write(path, data)
             sent += 1
     if _APP in files and _SOURCE in present:
-        board.delete(_SOURCE)  # MicroPython would import it in preference to the .mpy
+        board.delete(_SOURCE)  # the board would run it instead
     return sent

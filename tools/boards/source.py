@@ -38,34 +38,35 @@ _NEVER_AWAITED += (ast.Compare, ast.BinOp, ast.UnaryOp, ast.AugAssign)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
-def checked(path: Path) -> bytes:
-    """Read and check the module in `path`, and return its source.
-
-    Raises:
-        BoardError: The file is unreadable or has an error. The message names the line.
-    """
+def read(path: Path) -> bytes:
+    """Return the contents of a file. Raises BoardError if it is unreadable."""
     try:
-        source = path.read_bytes()
+        return path.read_bytes()
     except OSError as error:
         raise BoardError("cannot read %s: %s" % (path, error.strerror)) from None
-    for node, mistake in _mistakes(_parsed(path, source)):
-        raise _source_error(path, node.lineno, mistake)
-    return source
+
+
+def check_api_use(path: Path) -> None:
+    """Raise BoardError, with the line, if the module in `path` misuses the API."""
+    for node, mistake in _mistakes(parsed(path)):
+        raise error_at(path, node.lineno, mistake)
 
 
 def compiled(path: Path, name: str) -> bytes:
-    """Check the module in `path`, and compile it to .mpy. Tracebacks show it as `name`.
+    """Compile the module in `path` to .mpy. Tracebacks show it as `name`.
 
     Raises:
         BoardError: The file is unreadable or has an error. The message names the line.
     """
-    source = checked(path)
     try:
         # Keep assertions, as the board's own compiler would.
-        return build.compiled(name, source, "-O0")
+        return build.compiled(name, read(path), "-O0")
     except ValueError as error:  # MicroPython does not support all of Python
         line = re.search(r"line (\d+)", str(error))
-        raise _source_error(path, line and line[1], str(error).splitlines()[-1]) from None
+        what = str(error).splitlines()[-1]
+        if "invalid arch" in what:
+            what = "native code depends on the chip: compile it to .mpy with `mpy-cross -march=...`"
+        raise error_at(path, line and int(line[1]), what) from None
 
 
 def check_size(name: str, size: int, most: int, instead: str) -> None:
@@ -75,13 +76,9 @@ def check_size(name: str, size: int, most: int, instead: str) -> None:
         raise BoardError(text % (name, size / 1024, most // 1024, instead))
 
 
-def check_app_size(name: str, size: int) -> None:
-    """Raise BoardError if a compiled app of `size` bytes exceeds SIZE_MAX."""
-    check_size(name, size, SIZE_MAX, "shorten its strings and tables, or remove some code")
-
-
-def _parsed(path, source):
-    """Parse with CPython, whose error messages are clearer than MicroPython's."""
+def parsed(path: Path) -> ast.Module:
+    """Parse with CPython, whose errors are clearer than MicroPython's. Raises BoardError."""
+    source = read(path)
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
@@ -89,14 +86,13 @@ def _parsed(path, source):
             compile(tree, path.name, "exec", dont_inherit=True)
             return tree
     except SyntaxError as error:
-        raise _source_error(
-            path, error.lineno, "%s: %s" % (type(error).__name__, error.msg)
-        ) from None
+        raise error_at(path, error.lineno, "%s: %s" % (type(error).__name__, error.msg)) from None
     except ValueError as error:  # a zero byte
-        raise _source_error(path, None, str(error)) from None
+        raise error_at(path, None, str(error)) from None
 
 
-def _source_error(path, line, what):
+def error_at(path: Path, line: int | None, what: str) -> BoardError:
+    """Return the error `what`, with its file and, if known, its line."""
     return BoardError("%s%s: %s" % (path, ", line %s" % line if line else "", what))
 
 

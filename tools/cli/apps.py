@@ -13,7 +13,6 @@ from raftnow.host_ui.client.printing import echo
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
 from raftnow.tools.boards.apps import load
 from raftnow.tools.boards.apps import push as send
-from raftnow.tools.boards.patch import read_firmware
 from raftnow.tools.cli.common import ClusterFile, Json, connect, fail, progress
 
 group = typer.Typer()
@@ -47,16 +46,14 @@ def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = Fals
 
 @commands.command()
 def push(
-    file: Annotated[
-        Path, typer.Argument(exists=True, help="Your app: a file, or a folder of files.")
-    ],
+    file: Annotated[Path, typer.Argument(exists=True, help="Your app: a file or a folder.")],
     cluster: ClusterFile = "",
 ):
     """Deploy an app to all nodes by radio, and start it on all at once."""
     with connect(cluster) as link:
         members = link.present()
-        firmware = read_firmware(link, link.wait_leader(ANSWER_S))
-        app = load(file, is_source=firmware is not None and not firmware.hashes)
+        link.wait_leader(ANSWER_S)
+        app = load(file, is_source=link.is_simulated)
         size_kb = len(app.bundle) / 1024
         progress("sending %s (%.1f KB) to %d nodes" % (app.name, size_kb, len(members)))
         holders = send(link, app, list(members))

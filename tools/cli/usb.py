@@ -35,9 +35,7 @@ def flash(
     image: Image = None,
     app: Annotated[
         pathlib.Path | None,
-        typer.Option(
-            exists=True, dir_okay=False, help="An app to install on the boards being flashed."
-        ),
+        typer.Option(exists=True, help="An app to install on the boards: a file or a folder."),
     ] = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", "--dry", help="Only show what would be installed.")

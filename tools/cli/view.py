@@ -39,7 +39,7 @@ def demo(
     seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
     app: Annotated[
         pathlib.Path | None,
-        typer.Option("--app", exists=True, dir_okay=False, help="An app to run on all nodes."),
+        typer.Option("--app", exists=True, help="An app to run on all nodes: a file or a folder."),
     ] = None,
     seed: Annotated[
         int,
@@ -60,7 +60,7 @@ def demo(
     ] = "",
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
-    from raftnow.tools.boards.apps import load as check
+    from raftnow.tools.boards.apps import sources
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
     from raftnow.tools.demo.gateway import gateway_settings_at
@@ -71,9 +71,7 @@ def demo(
         if bug not in BUGS:
             fail("there is no bug '%s': choose one of %s" % (bug, ", ".join(BUGS)))
         make = partial(BrokenDemo, bug)
-    if app:
-        check(app, is_source=True)
-    modules = {app.stem: app.read_bytes()} if app else {}
+    modules = sources(app) if app else {}
     viewer = None if plain else import_viewer()
     gateway = gateway_settings_at(broker) if broker else {}
     links = [_parse_link(text, nodes) for text in cut or ()]

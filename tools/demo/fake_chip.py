@@ -9,7 +9,7 @@ import asyncio
 import builtins
 import calendar
 import gc
-import importlib
+import importlib.util
 import io
 import sys
 import time
@@ -31,7 +31,7 @@ LINES_MAX = 100 * STEP_MAX_MS
 FREE_HEAP = 100_000
 # CPython modules that a board also has. Apps use them unchanged.
 SAME = """
-    array binascii cmath collections errno hashlib heapq io json math re struct sys
+    array binascii cmath collections errno hashlib heapq io json math re struct
     __future__ typing
 """
 OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
@@ -190,7 +190,7 @@ class Modules:
 
     Args:
         chip: The node's fake chip.
-        sources: The app as {module name: source}.
+        sources: The app as {module path: source}, with paths like "microdot/__init__".
         on_output: Called with each text that the app prints.
     """
 
@@ -203,6 +203,7 @@ class Modules:
             "__import__": self._import,
             "print": self._print,
             "open": _no_files,
+            "const": _unchanged,  # MicroPython's compiler knows it without an import
             _CHECKPOINT: chip.checkpoint,
         }
         self._on_output = on_output
@@ -217,10 +218,16 @@ class Modules:
         self._loaded = {"_chip": chip, "utime": clock, "asyncio": _asyncio()}
         self._loaded["micropython"] = _module(
             "micropython",
-            const=lambda value: value,
-            native=lambda function: function,
-            viper=lambda function: function,
+            const=_unchanged,
+            native=_unchanged,
+            viper=_unchanged,
             schedule=lambda call, argument: chip._later(0, lambda: call(argument)),
+        )
+        self._loaded["sys"] = _module(
+            "sys",
+            __getattr__=lambda name: getattr(sys, name),
+            path=[],  # apps often append "/lib", which must not affect the host
+            print_exception=lambda error, file=None: self._print(repr(error)),
         )
         draws = {name: getattr(chip.random, name) for name in _RANDOM.split()}
         self._loaded["random"] = _module("random", **draws)
@@ -232,17 +239,37 @@ class Modules:
         """Import and return the module `name`. Exceptions from its code propagate."""
         if name in self._loaded:
             return self._loaded[name]
-        if name in self._sources:
-            code = _compile_app(self._sources[name], name + ".py")
-        elif (FAKES / (name + ".py")).exists():
-            code = _fake(name)
-        else:
-            return self._foreign(name)
-        module = self._loaded[name] = _module(name, __builtins__=self._builtins)
+        if self._is_own(name):
+            return self._load_own(name)
+        if (FAKES / (name + ".py")).exists():
+            return self._run(_module(name), _fake(name))
+        return self._foreign(name)
+
+    def _is_own(self, name: str) -> bool:
+        path = name.replace(".", "/") + "/"
+        return any((source + "/").startswith(path) for source in self._sources)
+
+    def _load_own(self, name: str) -> ModuleType:
+        package, _, child = name.rpartition(".")
+        parent = self.load(package) if package else None
+        if name in self._loaded:  # by its package
+            return self._loaded[name]
+        path = name.replace(".", "/")
+        if path not in self._sources:
+            package, path = name, path + "/__init__"  # a package need not have that file
+        code = _compile_app(self._sources.get(path, b""), path + ".py")
+        module = self._run(_module(name, __package__=package), code)
+        if parent is not None:
+            setattr(parent, child, module)
+        return module
+
+    def _run(self, module: ModuleType, code: CodeType) -> ModuleType:
+        vars(module)["__builtins__"] = self._builtins
+        self._loaded[module.__name__] = module
         try:
             exec(code, vars(module))
         except BaseException:
-            del self._loaded[name]
+            del self._loaded[module.__name__]
             raise
         return module
 
@@ -259,10 +286,14 @@ class Modules:
         raise ImportError("no module named '%s'" % name)
 
     def _import(self, name, globals=None, locals=None, fromlist=(), level=0):
+        if level:
+            package = (globals or {}).get("__package__")
+            name = importlib.util.resolve_name("." * level + name, package)
         module = self.load(name)
-        if "." in name and not fromlist:  # `import a.b` binds `a`
-            return importlib.import_module(name.split(".")[0])
-        return module
+        for child in fromlist or ():
+            if not hasattr(module, child) and self._is_own(name + "." + child):
+                setattr(module, child, self.load(name + "." + child))
+        return module if fromlist else self.load(name.split(".")[0])  # `import a.b` binds `a`
 
     def _print(self, *values, sep=" ", end="\n", **options):
         self._on_output(sep.join(map(str, values)))
@@ -281,6 +312,10 @@ def _compile_app(source: bytes, file: str) -> CodeType:
             call = ast.Expr(ast.Call(ast.Name(_CHECKPOINT, ast.Load()), [], []))
             block.insert(0, ast.copy_location(call, block[0]))
     return compile(ast.fix_missing_locations(tree), file, "exec")
+
+
+def _unchanged(value):
+    return value
 
 
 def _no_files(*arguments):

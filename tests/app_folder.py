@@ -1,0 +1,70 @@
+"""An app in a folder, with the kinds of imports that libraries use."""
+
+from pathlib import Path
+
+from raftnow.tools import build
+
+PRINTS = "RESULT 1 7 21 5 lamp"
+FILES = {
+    "main.py": """
+import sys
+sys.path.append("/lib")
+import asyncio
+import dht
+import web
+import drivers.sensor
+from rooms import names
+
+async def main(cluster):
+    web.hits.append(cluster.node.id)
+    print("RESULT", len(web.hits), web.Server().port(), drivers.sensor.read(), web.five, names.LAMP)
+
+if __name__ == "__main__":
+    asyncio.run(main(None))
+""",
+    "rooms/names.py": "LAMP = 'lamp'\n",
+    "test_main.py": "import pytest\n",
+    "logger.py": "import asyncio, csv\nasync def main():\n    pass\nasyncio.run(main())\n",
+    "lib/dht.py": "raise SystemError('the module in the image comes first')\n",
+    "lib/web/__init__.py": """
+from web.web import Server
+from .util.numbers import five
+hits = []
+""",
+    "lib/web/web.py": """
+try:
+    from sys import print_exception
+except ImportError:
+    import traceback
+from . import defaults
+
+class Server:
+    def port(self):
+        return defaults.PORT
+
+    def on_cpython(self):
+        from types import MethodType
+        from web import wsgi
+""",
+    "lib/web/defaults.py": "PORT = const(7)\n",
+    "lib/web/wsgi.py": "import signal, _thread\n",
+    "lib/web/jinja.py": "import jinja2\n",
+    "lib/web/util/__init__.py": "",
+    "lib/web/util/numbers.py": "from ..defaults import PORT\nfive = PORT - 2\n",
+    "lib/drivers/sensor.py": "from . import bus\nimport crc\nread = lambda: bus.RAW + crc.ONE\n",
+    "lib/drivers/bus.py": "RAW = 20\n",
+    "lib/drivers/unused.py": "",
+    "lib/crc.py": "ONE = 1\n",
+}
+
+
+def write(folder: Path, files: dict[str, str] = FILES, compiled: str | tuple = ()) -> Path:
+    """Write `files` into `folder`, as .mpy those whose path starts with `compiled`."""
+    for name, text in files.items():
+        path = folder / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if name.startswith(compiled):
+            path.with_suffix(".mpy").write_bytes(build.compiled(path.name, text.encode()))
+        else:
+            path.write_text(text)
+    return folder

@@ -1,0 +1,29 @@
+"""An app in a folder, with packages and .mpy files, on a virtual board."""
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.tools.boards import provision
+from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.cli.main import app
+from rigs.virtual.cluster import VirtualCluster
+from tests.app_folder import FILES, PRINTS, write
+from tests.waiting import WAIT_S
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
+
+def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
+    with VirtualCluster("test-app-folder", nodes=1) as site:
+        name = site.board(1)
+        files = provision.compiled_app(write(tmp_path, FILES, compiled="lib/drivers"))
+        site.boards.wait_for(name, ", up")
+        with SerialBoard(str(site.boards.directory / name / "port")) as board:
+            provision.provision(board, files, provision.config_of(board))
+            board.restart()
+            board.wait_for(PRINTS, WAIT_S)
+        write(tmp_path, {"lib/web/defaults.py": "PORT = 8\n"})
+        file = site.boards.directory / "cluster.toml"
+        done = CliRunner().invoke(app, ["app", "push", str(tmp_path), "--cluster", str(file)])
+        assert done.exit_code == 0 and "main.py" in done.output, done.output
+        site.boards.wait_for(name, "RESULT 1 8 21 6 lamp")
