@@ -35,7 +35,7 @@ DOCS_NEEDS := $(VENV)/docs.installed images
 .DEFAULT_GOAL := help
 .PHONY: help demo flash viewer web setup test test-all test-realtime test-compute \
 	lint sim fuzz shrink explore spec powercuts mutants \
-	soak mqtt home-assistant bench ram regen screenshots platforms docs lock images qt clean
+	soak mqtt home-assistant bench costs ram regen screenshots platforms docs lock images qt clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 16
@@ -111,6 +111,9 @@ home-assistant: $(VENV)/test.installed ## test virtual boards with a real Home A
 
 bench: $(VENV)/test.installed ## measure airtime, latency and failover in the simulator
 	@$(RIGS) bench $(NAME:%=--name %) $(ARGS)
+
+costs: $(VENV)/test.installed images ## measure the simulator's cost table on the official MicroPython
+	@$(RIGS) costs $(ARGS)
 
 ram: $(VENV)/test.installed images ## measure how much of a board's memory raftnow needs
 	@$(RIGS) ram $(ARGS)

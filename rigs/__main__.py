@@ -171,6 +171,19 @@ def bench(
 
 
 @group.command()
+def costs(
+    mhz: Annotated[int, typer.Option(min=80, help="The frequency of the emulated chip.")] = 240,
+):
+    """Measure the simulator's cost table with the official MicroPython. It needs a C compiler.
+
+    It writes tools/sim/costs.json. The last line is a JSON object.
+    """
+    from rigs.costs import table
+
+    report(table.generate(mhz, progress))
+
+
+@group.command()
 def ram():
     """Measure how much of a board's memory raftnow needs, with the official MicroPython.
 

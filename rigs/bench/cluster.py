@@ -3,19 +3,22 @@ and collisions.
 """
 
 from math import cos, pi, sin
+from statistics import median, quantiles
 
 from raftnow.firmware.radio.airtime import FAR
-from raftnow.firmware.storage import ring_storage
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import VOTERS_MAX
-from raftnow.raft.message import COMMITTED
+from raftnow.raft.message import COMMITTED, FULL
 from raftnow.tools.sim.rates import MBITS, airtime_us
-from raftnow.tools.sim.timing import SPINS, Timing
+from raftnow.tools.sim.timing import MHZ, Timing
 from raftnow.tools.sim.world import World
+from rigs.bench.viewer import Viewer
 
 _RADIUS_M = 5.0  # all links are strong
-_LIMIT_MS = 20_000
+_KEY = "sensor %03d"
+_KEYS_MAX = 1000
+_LIMIT_MS = 60_000
 
 
 class BenchCluster:
@@ -24,7 +27,7 @@ class BenchCluster:
     Args:
         nodes: The number of nodes, of which `voters` vote.
         loss: The share of frames (0..1) that a receiver misses.
-        loop: The main loop's timing; see tools.sim.timing.
+        mhz: The frequency of the nodes' processors.
         slow: The nodes with an ESP32-C6, which always sends at 1 Mbit/s.
         settings: Settings for the nodes' config.
     """
@@ -34,7 +37,7 @@ class BenchCluster:
         nodes,
         loss=0.0,
         seed=1,
-        loop=SPINS,
+        mhz=MHZ,
         slow=(),
         voters=VOTERS_MAX,
         **settings,
@@ -45,7 +48,7 @@ class BenchCluster:
             boot_spread_ms=0,
             drift_ppm=0,
             settings=settings,
-            timing=Timing(loop),
+            timing=Timing(mhz),
             voters=voters,
         )
         world.air.use("radio")
@@ -101,17 +104,20 @@ class BenchCluster:
         assert leader is not None
         return leader
 
-    def rested(self):
-        """Run until all nodes have erased the flash sectors that they need next."""
-        self.wait(self.world.is_quiescent)
+    def followers(self) -> list[int]:
+        return [node_id for node_id in self.world.nodes if node_id != self.world.leader()]
 
-    def tire(self):
-        """Simulate a long load: no node has an erased flash sector left."""
-        for node in self.world.alive():
-            storage = node.running.journal.storage
-            for sector in range(storage.sectors):
-                if storage._uses[sector] == ring_storage._READY:
-                    storage._use(sector, ring_storage._DIRTY)
+    def load(self, node_id: int, time_ms: float) -> float:
+        """Run for `time_ms`, and return the share of it that the node's processor worked."""
+        processor = self.world.nodes[node_id].processor
+        assert processor is not None
+        before_us = processor.busy_us
+        self.world.run(time_ms)
+        return (processor.busy_us - before_us) / (1000 * time_ms)
+
+    def attach_viewer(self) -> Viewer:
+        """Let a host watch the cluster from now on."""
+        return Viewer(self.world)
 
     def wait(self, predicate):
         """Run until `predicate()` is true. Raises RuntimeError on a timeout."""
@@ -132,15 +138,49 @@ class BenchCluster:
         for number in range(strings):
             self.write(self.world.leader(), set_command("text %d" % number, "x" * VALUE_MAX_BYTES))
 
+    def fill_up(self) -> int:
+        """Fill the store with keys of ten letters and integer values. Return how many fit."""
+        keys = 0
+        while keys < _KEYS_MAX:
+            asked = self.world.propose(self.followers()[0], set_command(_KEY % keys, 1 << 20))
+            self.wait(lambda asked=asked: asked.took_ms is not None)
+            if asked.code == FULL:
+                break
+            keys += asked.code == COMMITTED
+        return keys
+
+    def keep_writing(self, node_ids: list[int], tasks: int, seconds: float) -> list[int]:
+        """Run `tasks` on each of these nodes that write again as soon as a write has returned.
+
+        Returns:
+            The number of committed writes for each node.
+        """
+        world = self.world
+        done = dict.fromkeys(node_ids, 0)
+        end_ms = world.now_ms + 1000 * seconds
+        pending = [self._propose(node_id) for node_id in node_ids for _ in range(tasks)]
+
+        def replace_returned():
+            for position, asked in enumerate(pending):
+                if asked.took_ms is not None:
+                    done[asked.node] += asked.code == COMMITTED
+                    pending[position] = self._propose(asked.node)
+
+        world.run_until_true(replace_returned, end_ms - world.now_ms)
+        return list(done.values())
+
+    def _propose(self, node_id: int, command: bytes | None = None):
+        self._written += 1
+        usual = set_command(_KEY % (self._written % 5), (1 << 20) + self._written)
+        return self.world.propose(node_id, command or usual)
+
     def write(self, node_id, command=None):
         """Propose `command` (by default any write) at a node until it is committed, and return the
         Proposal.
         """
         while True:
-            self._written += 1
-            usual = set_command(self._written % 5, self._written)
-            asked = self.world.propose(node_id, command or usual)
-            self.wait(lambda asked=asked: asked.code is not None)
+            asked = self._propose(node_id, command)
+            self.wait(lambda asked=asked: asked.took_ms is not None)
             if asked.code == COMMITTED:
                 return asked
             self.wait(self.world.leader)
@@ -152,9 +192,7 @@ class BenchCluster:
         asked = []
         nodes = list(self.world.nodes)
         for number in range(int(rate * seconds)):
-            self._written += 1
-            node_id = nodes[number % len(nodes)]
-            asked.append(self.world.propose(node_id, set_command(self._written % 5, self._written)))
+            asked.append(self._propose(nodes[number % len(nodes)]))
             self.world.run(1000 / rate)
         return asked
 
@@ -169,3 +207,9 @@ class BenchCluster:
             else:
                 yield others[followers % len(others)]
                 followers += 1
+
+
+def spread(what, times_ms):
+    """Return the median and p99 of `times_ms` as table columns."""
+    p99 = quantiles(times_ms, n=100, method="inclusive")[98]
+    return {what + "_median": round(median(times_ms), 1), what + "_p99": round(p99, 1)}

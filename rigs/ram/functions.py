@@ -14,6 +14,11 @@ START_HEAP = 0x4202CD0A  # gc_init
 START_PYTHON = 0x42038C48  # mp_init
 RUN_FROZEN = 0x42049F7E  # pyexec_frozen_module
 
+# rigs.costs counts garbage collections and allocations with these.
+COLLECT = 0x42050E6C  # gc_collect
+COLLECT_FROM_PYTHON = 0x4205E922  # where it returns to in py_gc_collect
+ALLOCATED_BLOCKS = 0x3FC9BC80  # mp_state_ctx.mem.gc_alloc_amount
+
 # These need the chip, so interpreter.py replaces them.
 PRINT = 0x420499E8  # mp_hal_stdout_tx_strn
 CLOCK = 0x403819CE  # esp_timer_get_time

@@ -100,8 +100,8 @@ class OfficialInterpreter:
         self._write(_PATH, module.replace(".", "/").encode() + b".py\0")
         self._printed.clear()
         if not self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s):
-            raise ProgramError(self._text())
-        return self._text()
+            raise ProgramError(self.output())
+        return self.output()
 
     def put(self, at: int, data: bytes | bytearray) -> None:
         """Write data outside the heap, at an address from 0x20000000 to 0x3BFFFFFF. Scripts read it
@@ -109,7 +109,8 @@ class OfficialInterpreter:
         """
         self._write(at, data)
 
-    def _text(self) -> str:
+    def output(self) -> str:
+        """Return what the last script has printed so far."""
         return self._printed.decode(errors="replace")
 
     def _start(self, heap_bytes: int) -> None:
@@ -139,7 +140,7 @@ class OfficialInterpreter:
             returned.set()
         at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
         if at != _RETURN:
-            raise ProgramError("%sMicroPython stopped at 0x%08x: %s" % (self._text(), at, why))
+            raise ProgramError("%sMicroPython stopped at 0x%08x: %s" % (self.output(), at, why))
         return cpu.reg_read(riscv.UC_RISCV_REG_A0)
 
     def _map(self, address: int, size: int) -> None:
@@ -167,9 +168,9 @@ class OfficialInterpreter:
         self._replace(SPEED, ">I", lambda: 160)
         self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
         self._replace(functions.PRINT, "II>I", self._print)
-        self._replace(functions.CLOCK, ">Q", lambda: self._pass(_CLOCK_READ_US))
-        self._replace(functions.SLEEP, "I>I", lambda time_ms: self._pass(1000 * time_ms))
-        self._replace(functions.WAIT, "8xI>I", lambda ticks: self._pass(_TICK_US * ticks))
+        self._replace(functions.CLOCK, ">Q", self._now_us)
+        self._replace(functions.SLEEP, "I>I", self._sleep)
+        self._replace(functions.WAIT, "8xI>I", self._wait)
         self._replace(functions.HASH_START, "I>I", self._start_hash)
         self._replace(functions.HASH_UPDATE, "III>I", self._update_hash)
         self._replace(functions.HASH_FINISH, "II>I", self._finish_hash)
@@ -213,9 +214,18 @@ class OfficialInterpreter:
         self._printed += self._cpu.mem_read(text, size)
         return size
 
-    def _pass(self, time_us: int) -> int:
+    def _now_us(self) -> int:
+        return self._pass(_CLOCK_READ_US)
+
+    def _sleep(self, argument: int) -> int:
+        return self._pass(1000 * argument)
+
+    def _wait(self, ticks: int) -> int:
+        return self._pass(_TICK_US * ticks)
+
+    def _pass(self, time_us: float) -> int:
         self._clock_us += time_us
-        return self._clock_us
+        return round(self._clock_us)
 
     def _start_hash(self, context: int) -> int:
         self._hashes[context] = hashlib.sha256()

@@ -75,12 +75,7 @@ class Proposal:
     index: int = 0
     term: int = 0
     output: int | None = None  # the state machine's, if the command was committed
-
-    @property
-    def took_ms(self):
-        """The time from the proposal to its result, in milliseconds."""
-        assert self.answered_us is not None, "no answer yet"
-        return (self.answered_us - self.at_us) / 1000
+    took_ms: float | None = None  # with a Timing: from the app's call until its return
 
 
 @dataclass(eq=False)
@@ -205,9 +200,23 @@ class Actions:
         """Propose these bytes as a command, from the app on the node."""
         node = self.nodes[node_id]
         proposal = self.begin_proposal(node_id, command)
-        if node.alive:
-            answer = partial(self.end_proposal, proposal)
-            self._call(node, lambda driver: driver.replica.propose(command, answer))
+        if not node.alive:
+            return proposal
+
+        def call(driver):
+            began_us = node.call_began_us
+
+            def resume():
+                proposal.took_ms = (node.time_us - began_us) / 1000
+
+            def answer(*result):
+                self.end_proposal(proposal, *result)
+                if node.processor:
+                    node.processor.resume_app(resume)
+
+            driver.replica.propose(command, answer)
+
+        self._call(node, call)
         return proposal
 
     @action("read A", "read A LEVEL")

@@ -20,7 +20,7 @@ from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, Message, identity
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
-from raftnow.tools.sim.timing import STEP_MS, partition_of
+from raftnow.tools.sim.timing import FlashTime, Processor, erased_partition
 
 RXBUF_BYTES = 4096  # what firmware.radio.espnow asks ESP-NOW for
 RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
@@ -223,8 +223,8 @@ def chip_of(mac):
 class SimulatedNode:
     """A node of a simulated cluster.
 
-    If the world has a Timing, the journal uses the real RingStorage on a partition whose operations
-    take time, and `storage` stays empty.
+    If the world's Timing has a partition, the journal uses the real RingStorage on it, and
+    `storage` stays empty.
 
     Args:
         world: The World that runs the node.
@@ -263,16 +263,16 @@ class SimulatedNode:
         self.stall_us = 0
         self.cut_at_sync = 0  # 1: the power is cut in the next sync; 0: in none
         self.tears = False
-        # With a Timing: bytes of garbage on the heap, and the journal's partition.
-        self.garbage = 0
+        # With a Timing: the processor, and the journal's partition.
+        self.processor: Processor | None = None
         self._partition = None
         # Scheduling: the duration of this step so far, and the bounds on the start of the next.
         self.elapsed_us = 0
         self.busy_until_us = 0
-        self.awake_us = 0  # the main loop does not sleep before this time
         self.wake_us = 0
         self.timer_us = None  # the world's earliest timer for this node
         self.calls = []  # app calls that are waiting for the processor
+        self.call_began_us = 0  # when the last of them got the processor
         # Time from boot to the end of the epoch; None: the full 12 days.
         self.epoch_left_ms: int | None = None
         self.boot_epoch = 0
@@ -298,10 +298,12 @@ class SimulatedNode:
 
     def open_storage(self):
         """Open the journal storage on the current contents of the flash."""
-        if self.world.timing is None:
+        if self.world.timing is None or not self.world.timing.has_partition:
             self.storage = SimulatedStorage(self)
             return self.storage
-        self._partition = self._partition or partition_of(self)
+        if self._partition is None:
+            self._partition = erased_partition()
+            self._partition.log = FlashTime(self)
         return RingStorage(self._partition)
 
     def wipe(self):
@@ -380,7 +382,7 @@ class SimulatedNode:
         driver.codec.decode = self._decode
         driver._dispatch = partial(self._take, driver._dispatch)
         if self.world.timing is not None:
-            self.world.timing.slow_down(self, driver)
+            self.processor = Processor(self, driver, self.world.timing)
         self.driver = driver
         driver.start()
 
@@ -418,17 +420,29 @@ class SimulatedNode:
         stalled.
         """
         self.wake_up(now_us)
+        processor = self.processor
+        if processor:
+            processor.before_step()
         calls, self.calls = self.calls, []
         for call in calls:
+            self.call_began_us = self.time_us
+            if processor:
+                processor.charge("call", len(calls))
             call(self.driver)
         self._stale_us, self._paused_us = self._paused_us, None
         deadline_ms = self.running.step()
-        if self.world.timing is None:
-            return deadline_ms
-        self.world.timing.stepped(self)
-        if self.running.journal.storage.dirty:
-            deadline_ms = min(deadline_ms, self.clock_ms() + STEP_MS)
+        if processor:
+            processor.after_step()
         return deadline_ms
+
+    @property
+    def time_us(self) -> int:
+        """The world time that the work of the present step has reached."""
+        return self.now_us + self.elapsed_us
+
+    def has_input(self) -> bool:
+        """Return True if a frame or an app's call is waiting for the next step."""
+        return bool(self._ring or self.calls)
 
     def wake_up(self, now_us):
         """Begin a period of processor work at `now_us`."""

@@ -1,168 +1,232 @@
-"""The timing model of an ESP32: processor, flash, garbage collection and main loop sleep.
+"""The timing model of an ESP32: processor, flash cache, flash, garbage collection and sleep.
 
-A World uses it only if it is given a Timing; scenarios do not. Costs are in microseconds, and
-docs/inside.md lists them with their sources.
+A World uses it only if it is given a Timing. The instructions and cache misses of each kind of work
+(tools.sim.probes) are in costs.json, which `make costs` measures on the official MicroPython image.
+This module adds only the constants of the hardware. docs/benchmarks.md compares the model with a
+complete emulation.
 """
 
-from collections import namedtuple
+import functools
+import json
+import pathlib
+from bisect import bisect
+from collections.abc import Callable
+from dataclasses import dataclass
 
 from raftnow.firmware.storage.ring_storage import RingStorage
-from raftnow.raft.message import VOTE, VOTE_REQUEST
-from raftnow.raft.wire import WITH_ENTRIES
+from raftnow.raft.message import APPEND, LEADER
+from raftnow.raft.names import TYPE_NAMES
+from raftnow.tools.sim import probes
 from raftnow.tools.sim.memory_flash import MemoryFlash
 
-Part = namedtuple("Part", "us what source")
+COSTS = pathlib.Path(__file__).with_name("costs.json")
 
-TABLE = {
-    "reject": Part(
-        100, "a frame that is dropped before its tag is checked", "0.9 us on the host, x 100"
-    ),
-    "decode": Part(1520, "a frame whose tag and fields are checked", "114,000 instructions"),
-    "entry": Part(40, "each log entry of a frame, read or written", "3,000 instructions"),
-    "handle": Part(1060, "the core's work for a frame", "79,000 instructions"),
-    "encode": Part(1230, "a frame that is encoded and signed", "93,000 instructions"),
-    "own": Part(650, "a command of the node's own app", "49,000 instructions"),
-    "core": Part(1340, "a log entry: core, log and journal", "100,000 instructions"),
-    "command": Part(280, "each command in a log entry", "21,000 instructions"),
-    "work": Part(790, "a main loop iteration with work", "60,000 instructions"),
-    "step": Part(100, "an idle main loop iteration", "8,000 instructions"),
-    "vote": Part(660, "a vote, in addition", "49,000 instructions"),
-    "stand": Part(740, "a vote request, in addition", "55,000 instructions"),
-    "promise": Part(870, "a new term or vote: core and journal", "66,000 instructions"),
-    "program": Part(300, "a flash write; the journal makes two at a time", "assumed: 1 ms a pair"),
-    "byte": Part(2, "each byte of a flash write", "a page of 256 bytes: 0.5 ms"),
-    "erase": Part(60_000, "erasing a flash sector", "45-80 ms typical"),
-    "collect": Part(2500, "a garbage collection without PSRAM", "1.8-2.5 ms"),
-}
+MHZ = 240
+CYCLES_PER_INSTRUCTION = 1.7
+MISS_US = 4  # to fill a cache line of 32 bytes from flash, in DIO mode at 40 MHz
+ERASE_US = 45_000  # for a flash sector
+PROGRAM_US, PROGRAM_BYTE_US = 300, 2  # for a flash write, and for each of its bytes
+TICK_US = 10_000  # of FreeRTOS: a sleeping loop notices frames and timeouts only after a tick
 SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
-COLLECT_AFTER = 60_000  # bytes of garbage that trigger a collection: a node's free heap
-GARBAGE = 600  # approximate bytes of garbage per frame
-TICK_US = 10_000  # wake-up granularity of a sleeping loop: one FreeRTOS tick
-STEP_MS = 10  # firmware.node runs at least this often
 
-SPINS = "spins"
-SLEEPS = "sleeps"
-LOOPS = (SPINS, SLEEPS)
+# An ESP32's counts relative to those in the table, which come from the ESP32-C3's image with fake
+# hardware. docs/benchmarks.md derives them under "Calibration".
+INSTRUCTIONS_FACTOR, MISSES_FACTOR = 0.8, 1.15
+
+SNAPSHOT_KINDS = ("pack", "save", "restore")
+_BY_ROLE = ("in", "out", "core", "loop", "wake")
+_WATCH_US = 1000  # a loop that stays awake polls the radio this often
 
 
-class Timing:
-    """The timing model. `loop` is SPINS (never sleeps) or SLEEPS (until the next tick)."""
+def duration_us(instructions: float, misses: float, mhz: int) -> float:
+    """Return an ESP32's time for work that has these counts on the ESP32-C3's image."""
+    cycles = INSTRUCTIONS_FACTOR * instructions * CYCLES_PER_INSTRUCTION
+    return cycles / mhz + MISSES_FACTOR * misses * MISS_US
 
-    def __init__(self, loop=SPINS):
-        self.loop = loop
 
-    def slow_down(self, node, driver):
-        """Patch `driver` so that its work consumes virtual time on `node`."""
-        codec = driver.codec
-        decode, encode, skips, handle = codec.decode, codec.encode, driver.can_skip, driver._handle
+def program_us(size: int) -> int:
+    """Return the flash chip's time to write `size` bytes."""
+    return PROGRAM_US + size * PROGRAM_BYTE_US
 
-        def slow_decode(frame, length, message):
-            reason = decode(frame, length, message)
-            if reason in (None, "tag", "field", "body"):
-                _charge(node, "decode")
-                _charge(node, "entry", 0 if reason else _entries(message))
-            else:
-                _charge(node, "reject")
-            _add_garbage(node)
-            return reason
 
-        def slow_handle(message):
-            commit_index = driver.raft.commit_index
-            handle(message)
-            # An overheard ack that commits nothing new takes negligible time.
-            if codec.is_relevant(node.frame) or driver.raft.commit_index > commit_index:
-                _charge(node, "handle")
+def cost_name(kind: str, frame_type: int, is_leader: bool) -> str:
+    """Return the name of some work in the cost table, like "in Ack leader"."""
+    words = [kind, TYPE_NAMES.get(frame_type, "unknown")] if frame_type else [kind]
+    if kind in _BY_ROLE:
+        words.append("leader" if is_leader else "follower")
+    return " ".join(words)
 
-        def slow_encode(message, buf):
-            """Charge the encoding time, which delays the transmission."""
-            _charge(node, "encode")
-            _charge(node, "entry", _entries(message))
-            _charge(node, "vote", message.type == VOTE)
-            _charge(node, "stand", message.type == VOTE_REQUEST)
-            _add_garbage(node)
-            return encode(message, buf)
 
-        def slow_skips(length, now_ms):
-            skipped = skips(length, now_ms)
-            if skipped:
-                _charge(node, "reject")
-                _add_garbage(node)
-            return skipped
+@dataclass(frozen=True)
+class Costs:
+    """The cost table.
 
-        codec.decode, codec.encode = slow_decode, slow_encode
-        driver.can_skip, driver._handle = slow_skips, slow_handle
-        sessions, state_machine, journal = (
-            driver.raft.sessions,
-            driver.state_machine,
-            driver.journal,
-        )
-        journal.hard_state = _slow(node, "promise", journal.hard_state)
-        sessions.apply = _slow(node, "core", sessions.apply)
-        state_machine.apply = _slow(node, "command", state_machine.apply)
-        driver.replica.propose = _slow(node, "own", driver.replica.propose)
-        driver._run_core = _slow(node, "work", driver._run_core)
+    Attributes:
+        work: {name: [size, instructions, cache misses, allocated bytes] for some sizes}.
+        observed: What the emulated node showed as a whole. The simulator should show the same.
+        quiet_collect_bytes: After this many allocated bytes, the firmware collects garbage in a
+            quiet moment. None if it never does.
+        forced_collect_bytes: After this many, MicroPython collects at once.
+        return_waits: How often the main loop waits between a write's result and its return.
+    """
 
-    def stepped(self, node):
-        """Charge the fixed cost of one step."""
-        _charge(node, "step")
+    work: dict[str, list[list[int]]]
+    observed: dict[str, float]
+    quiet_collect_bytes: int | None
+    forced_collect_bytes: int
+    return_waits: int
 
-    def wakes_us(self, now_us, number, awake_us=-1):
-        """Return when the main loop of node `number` runs next, given work at `now_us`.
+    def counts(self, kind: str, frame_type: int, is_leader: bool, size: int) -> list[float]:
+        """Return the [instructions, cache misses, allocated bytes] of some work.
 
-        The loop does not sleep before `awake_us`.
+        Sizes between measured ones are interpolated. A frame type that was not measured in either
+        role costs as much as an AppendEntries.
         """
-        if self.loop == SPINS or now_us <= awake_us:
-            return now_us
-        phase = number * 997 % TICK_US  # the nodes' ticks are not synchronized
-        return now_us + (phase - now_us) % TICK_US
+        names = [
+            cost_name(kind, each, role)
+            for each in (frame_type, APPEND)
+            for role in (is_leader, not is_leader)
+        ]
+        points = next(self.work[name] for name in names if name in self.work)
+        above = bisect(points, [size])
+        if above == 0:
+            return list(points[0][1:])
+        if above == len(points):
+            # Snapshots take time in proportion to their size. Other sizes were all measured.
+            factor = size / points[-1][0] if kind in SNAPSHOT_KINDS else 1
+            return [factor * count for count in points[-1][1:]]
+        low, high = points[above - 1], points[above]
+        share = (size - low[0]) / (high[0] - low[0])
+        return [a + share * (b - a) for a, b in zip(low[1:], high[1:], strict=True)]
 
 
-def partition_of(node):
-    """Return a fully erased journal partition whose operations take time on `node`."""
+@functools.cache
+def costs() -> Costs:
+    """Return the table that `make costs` has written."""
+    table = json.loads(COSTS.read_text())
+    return Costs(table["work"], table["observed"], **table["policy"])
+
+
+@dataclass(frozen=True)
+class Timing:
+    """The hardware of the simulated nodes.
+
+    Attributes:
+        mhz: The processor's frequency.
+        has_partition: True: the journal is a real RingStorage, on flash that takes a chip's time.
+            False: it is the storage of an untimed node, whose delays and power cuts are faults.
+    """
+
+    mhz: int = MHZ
+    has_partition: bool = True
+
+
+@functools.cache
+def _price(mhz: int, kind: str, frame_type: int, is_leader: bool, size: int) -> tuple[int, int]:
+    """Return the microseconds and the allocated bytes of some work."""
+    instructions, misses, allocated = costs().counts(kind, frame_type, is_leader, size)
+    return round(duration_us(instructions, misses, mhz)), round(allocated)
+
+
+class Processor:
+    """The processor and main loop of a simulated `node`, from one boot of its `driver`.
+
+    It adds the time of all work to `node.elapsed_us`.
+
+    Attributes:
+        busy_us: The time that the processor has worked, without the flash chip's.
+        collections: The number of garbage collections.
+    """
+
+    def __init__(self, node, driver, timing: Timing) -> None:
+        self.busy_us = 0
+        self.collections = 0
+        self._node, self._driver, self._mhz = node, driver, timing.mhz
+        self._costs = costs()
+        self._allocated = 0
+        self._poll_us = _WATCH_US
+        self._results: list[tuple[int, Callable[[], object]]] = []  # (when due, in waits; resume)
+        self._waits = 0
+        probes.attach(driver, self._mark)
+
+    def _mark(self, move: int, kind: str | None, frame_type: int, size: int) -> None:
+        if kind is not None:
+            self.charge(kind, size, frame_type)
+
+    def charge(self, kind: str, size: int = 0, frame_type: int = 0) -> None:
+        """Spend the time of some work, and collect garbage if the heap has no room for more."""
+        is_leader = self._driver.raft.role == LEADER
+        time_us, allocated = _price(self._mhz, kind, frame_type, is_leader, size)
+        self._node.elapsed_us += time_us
+        self.busy_us += time_us
+        self._allocated += allocated
+        if self._allocated >= self._costs.forced_collect_bytes:
+            self._collect()
+
+    def _collect(self) -> None:
+        self._allocated = 0
+        self.collections += 1
+        self.charge("collect")
+
+    def resume_app(self, resume: Callable[[], object]) -> None:
+        """Call `resume()` when the app's call returns, whose result the driver has just found."""
+        self._results.append((self._waits + self._costs.return_waits, resume))
+
+    def before_step(self) -> None:
+        """Do the main loop's work between a wait and the next step."""
+        self._waits += 1
+        if self._results:
+            self._return_results()
+        else:
+            self.charge("wake")
+
+    def after_step(self) -> None:
+        """Do the main loop's work between a step and the next wait."""
+        if self._results:
+            self._return_results()
+        else:
+            self.charge("loop")
+        quiet_bytes = self._costs.quiet_collect_bytes
+        is_due = quiet_bytes and self._allocated >= quiet_bytes
+        if is_due and self._driver.sleep_ms() and self._driver.is_quiet():
+            self._collect()
+
+    def _return_results(self) -> None:
+        count = len(self._results)
+        while self._results and self._results[0][0] <= self._waits:
+            self.charge("return", count)
+            self._results.pop(0)[1]()
+
+    def wait(self, now_us: int, has_input: bool) -> int:
+        """Begin the wait that the firmware chooses, and return its end unless a frame arrives."""
+        sleep_ms = 0 if has_input else self._driver.sleep_ms()
+        self._poll_us = TICK_US if sleep_ms else _WATCH_US
+        if sleep_ms:
+            return self.notices_us(now_us + 1000 * sleep_ms)
+        return now_us if has_input or self._results else now_us + 1000 * self._driver.idle_ms()
+
+    def notices_us(self, at_us: int) -> int:
+        """Return when the waiting loop notices something that happens at `at_us`."""
+        phase_us = self._node.id * 3819  # spreads the nodes' ticks evenly
+        return at_us + (phase_us - at_us) % self._poll_us
+
+
+def erased_partition() -> MemoryFlash:
+    """Return a journal partition whose sectors are all ready for use."""
     flash = MemoryFlash(SECTORS)
     storage = RingStorage(flash)
     storage.find()
     while storage.dirty:
         storage.background_erase()
-    flash.log = _Work(node)
     return flash
 
 
-class _Work:
+class FlashTime:
     """An OperationLog that charges the time of each flash operation to `node`."""
 
-    def __init__(self, node):
+    def __init__(self, node) -> None:
         self._node = node
 
-    def append(self, operation):
+    def append(self, operation: tuple) -> None:
         data = operation[1]
-        if data is None:
-            _charge(self._node, "erase")
-        else:
-            _charge(self._node, "program")
-            _charge(self._node, "byte", len(data))
-
-
-def _slow(node, what, function):
-    """Wrap `function` so that each call costs the time of TABLE[what]."""
-
-    def slow(*arguments):
-        _charge(node, what)
-        return function(*arguments)
-
-    return slow
-
-
-def _entries(message):
-    return len(message.entries) if message.type in WITH_ENTRIES else 0
-
-
-def _charge(node, what, times=1):
-    node.elapsed_us += TABLE[what].us * times
-
-
-def _add_garbage(node):
-    node.garbage += GARBAGE
-    if node.garbage >= COLLECT_AFTER:
-        node.garbage = 0
-        _charge(node, "collect")
+        self._node.elapsed_us += ERASE_US if data is None else program_us(len(data))

@@ -29,7 +29,7 @@ from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.checks import Checks, Violation
 from raftnow.tools.sim.node import PowerCut, SimulatedNode, chip_of, reader
 from raftnow.tools.sim.rates import MBITS
-from raftnow.tools.sim.timing import SLEEPS, Timing
+from raftnow.tools.sim.timing import Timing
 
 CLUSTER = "simulated"
 OUTSIDER = b"\x02client"[:6]
@@ -199,9 +199,9 @@ class World(Actions):
 
     def _call(self, node, function):
         """Call `function(driver)` as the node's app would, as soon as the processor is free."""
-        if node.busy_until_us > self.now_us:
+        if node.busy_until_us > self.now_us or node.processor:
             node.calls.append(function)
-            self._arm(node, node.busy_until_us)
+            self._wake(node)
         else:
             node.wake_up(self.now_us)
             function(node.driver)
@@ -272,8 +272,8 @@ class World(Actions):
         """Run `node` to handle new input, now or as soon as it is free."""
         if node.busy_until_us > self.now_us:
             self._arm(node, node.busy_until_us)
-        elif self.timing is not None and self.timing.loop == SLEEPS:
-            self._arm(node, self.now_us)
+        elif node.processor:
+            self._arm(node, min(node.wake_us, node.processor.notices_us(self.now_us)))
         else:
             self._step(node)
 
@@ -309,16 +309,12 @@ class World(Actions):
         now_us = self.now_us
         node.busy_until_us = now_us + node.elapsed_us
         due_us = node.world_us(deadline_ms)
-        if not node.driver.sleep_ms():
-            node.awake_us = due_us
-        elif self.timing is not None and self.timing.loop == SLEEPS:
-            due_us = min(due_us, now_us + _AGAIN_US)  # a sleeping loop runs at every tick
+        if node.processor:
+            due_us = node.processor.wait(node.busy_until_us, node.has_input())
         self._arm(node, max(due_us, node.busy_until_us, now_us + _AGAIN_US))
 
     def _arm(self, node, at_us):
         """Schedule `node` to run at `at_us`. An earlier timer stays, and re-arms on expiry."""
-        if self.timing is not None:
-            at_us = self.timing.wakes_us(at_us, node.id, node.awake_us)
         node.wake_us = at_us
         if node.timer_us is None or at_us < node.timer_us:
             node.timer_us = at_us

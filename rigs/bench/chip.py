@@ -1,0 +1,101 @@
+"""The benchmarks of what a node's processor limits: latency, load, throughput and stalls."""
+
+from itertools import pairwise
+from statistics import fmean
+
+from raftnow.raft.message import APPEND
+from raftnow.tools.sim.timing import MHZ
+from rigs.bench.cluster import BenchCluster, spread
+
+_IDLE_MS = 500
+
+
+def latency(writes=60, nodes=(3, 5, 7, 15), mhz=MHZ):
+    """The time in ms from an app's call of `set` until it returns, at the leader and at a follower,
+    with a random pause between writes. `idle` is the processor load in percent without writes.
+    """
+    rows = []
+    for count in nodes:
+        cluster = BenchCluster(count, mhz=mhz)
+        cluster.warm_up()
+        world = cluster.world
+        idle = {"leader": [], "follower": []}
+        at = {"leader": [], "follower": []}
+        for node_id in cluster.proposers(writes):
+            where = "leader" if node_id == world.leader() else "follower"
+            at[where].append(cluster.write(node_id).took_ms)
+            world.run(100 + world.random.randrange(100))
+            # The load depends on how heartbeats and ticks are aligned, which each write changes.
+            idle[where].append(cluster.load(node_id, _IDLE_MS))
+        row = {"nodes": count} | spread("leader", at["leader"]) | spread("follower", at["follower"])
+        row |= {where + "_idle": round(100 * fmean(loads), 1) for where, loads in idle.items()}
+        rows.append(row)
+    return {"rows": rows}
+
+
+def throughput(tasks=(1, 8, 32), seconds=10, nodes=5, mhz=MHZ):
+    """Committed writes per second, when each node's app has `tasks` that write without a pause.
+
+    `fairness` is the slowest node's writes divided by the fastest node's.
+    """
+    rows = []
+    for count in tasks:
+        cluster = BenchCluster(nodes, mhz=mhz)
+        cluster.warm_up()
+        before_us, terms = cluster.busy_us(), len(cluster.world.checks.leaders)
+        done = cluster.keep_writing(list(cluster.world.nodes), count, seconds)
+        rows.append(
+            {
+                "tasks": count,
+                "committed": round(sum(done) / seconds, 1),
+                "airtime_share": round((cluster.busy_us() - before_us) / (seconds * 1e6), 3),
+                "fairness": round(min(done) / max(1, *done), 3),
+                "elections": len(cluster.world.checks.leaders) - terms,
+            }
+        )
+    return {"most_committed": max(row["committed"] for row in rows), "rows": rows}
+
+
+def full_store(minutes=2.0, nodes=5, mhz=MHZ):
+    """A full store, three apps that write without a pause, and a viewer.
+
+    `longest_gap` is the longest time in ms between two heartbeats, of any leader. `elections`
+    includes leadership transfers.
+    """
+    cluster = BenchCluster(nodes, mhz=mhz)
+    world = cluster.world
+    cluster.warm_up()
+    keys = cluster.fill_up()
+    cluster.attach_viewer()
+    terms, beats_us = len(world.checks.leaders), [world.now_us]
+    world.add_listener(lambda frame: frame[1] == APPEND and beats_us.append(world.now_us))
+    writers = [cluster.leader(), *cluster.followers()][:3]
+    done = cluster.keep_writing(writers, 1, 60 * minutes)
+    row = {
+        "minutes": minutes,
+        "keys": keys,
+        "committed": sum(done),
+        "longest_gap": round(max(b - a for a, b in pairwise([*beats_us, world.now_us])) / 1000),
+        "elections": len(world.checks.leaders) - terms,
+    }
+    return {"rows": [row]}
+
+
+def power_up(starts=5, nodes=(7, 15, 20), mhz=MHZ):
+    """All nodes are switched on together; the worst of several starts.
+
+    `first_leader` is in ms, and `gathered` is the seconds until all nodes are members and up to
+    date. `elections` counts those after the first.
+    """
+    rows = []
+    for count in nodes:
+        clusters = [BenchCluster(count, seed=seed, mhz=mhz) for seed in range(1, starts + 1)]
+        rows.append(
+            {
+                "nodes": count,
+                "first_leader": round(max(each.first_leader_ms for each in clusters)),
+                "gathered": round(max(each.world.now_ms for each in clusters) / 1000, 1),
+                "elections": max(len(each.world.checks.leaders) for each in clusters) - 1,
+            }
+        )
+    return {"rows": rows}

@@ -1,0 +1,60 @@
+"""A host that watches a simulated cluster: the real client and the real collector."""
+
+from collections import deque
+from random import Random
+
+from raftnow.collector.bridge import Collector
+from raftnow.host_ui.client.client import Client
+from raftnow.raft.auth import SecretRing, cluster_hash
+from raftnow.raft.wire import FRAME_MAX
+from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
+
+_POLL_US = 10_000
+_ADDRESS = ("127.0.0.1", 1)
+
+
+class Viewer:
+    """The radio traffic that a viewer causes in `world`. It is the collector's radio and socket.
+
+    Attributes:
+        client: The host_ui.client.client.Client, which knows what the viewer would show.
+    """
+
+    channel, rssi, ticks_ms, mac = 1, -50, 0, bytes(6)
+
+    def __init__(self, world: World) -> None:
+        secret, random_bytes = bytes.fromhex(SECRET_HEX), Random(world.seed).randbytes
+        self.client = Client(CLUSTER, secret, random_bytes)
+        self.frame = bytearray(FRAME_MAX)
+        self._world = world
+        self._frames: deque[bytes] = deque()
+        self._datagrams: deque[bytes] = deque()
+        key = SecretRing(secret).discovery_key(0)
+        self._collector = Collector(self, self, key, [cluster_hash(CLUSTER)], random_bytes)
+        world.add_listener(self._frames.append)
+        self._poll(None)
+
+    def _poll(self, _) -> None:
+        self.ticks_ms = now_ms = int(self._world.now_ms)
+        self.client.tick(now_ms)
+        self.client.received()  # otherwise they pile up
+        self._datagrams.extend(self.client.outgoing())
+        self._collector.step(now_ms)
+        self._world.at(self._world.now_us + _POLL_US, self._poll, None)
+
+    def receive(self) -> int:
+        frame = self._frames.popleft() if self._frames else b""
+        self.frame[: len(frame)] = frame
+        return len(frame)
+
+    def send(self, view) -> bool:
+        self._world.send_from_outside(bytes(view))
+        return True
+
+    def recvfrom(self, size: int) -> tuple[bytes, tuple]:
+        if not self._datagrams:
+            raise BlockingIOError
+        return self._datagrams.popleft(), _ADDRESS
+
+    def sendto(self, datagram, address) -> None:
+        self.client.datagram(bytes(datagram), self.ticks_ms)

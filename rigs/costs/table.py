@@ -1,0 +1,46 @@
+"""Condense the measurements of a chip into the simulator's cost table."""
+
+import json
+from collections import defaultdict
+from collections.abc import Callable
+from statistics import fmean
+
+from raftnow.tools.sim import probes, timing
+from rigs.costs.workload import Everyday, Snapshots
+
+
+def generate(mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print) -> dict:
+    """Measure the firmware on a chip at `mhz`, and write the cost table.
+
+    Returns:
+        The JSON report: what the emulated node showed as a whole, and the policies that it
+        followed. If a kind of work never occurred, `ok` is False, `missing` names it, and the table
+        is not written: tools.sim.probes must then be adapted to the firmware.
+    """
+    workload = Everyday(mhz, on_progress)
+    samples = workload.chip.samples
+    for name, more in Snapshots(mhz, on_progress).chip.samples.items():
+        if name in timing.SNAPSHOT_KINDS or name not in samples:
+            samples[name] += more
+    missing = sorted(set(probes.KINDS) - {name.split()[0] for name in samples})
+    if missing:
+        return {"ok": False, "missing": missing}
+    head = {"policy": workload.policy, "observed": {"mhz": mhz, **workload.observed}}
+    work = ",\n".join(
+        "  %s: %s" % (json.dumps(name), json.dumps(_points(samples[name])))
+        for name in sorted(samples)
+    )
+    lines = [" %s: %s,\n" % (json.dumps(name), json.dumps(part)) for name, part in head.items()]
+    timing.COSTS.write_text('{\n%s "work": {\n%s\n }\n}\n' % ("".join(lines), work))
+    return {"ok": True, **head["observed"], **head["policy"]}
+
+
+def _points(samples: list[tuple]) -> list[list[int]]:
+    """Return the means of samples whose sizes have the same power of two, in order of size."""
+    groups = defaultdict(list)
+    for sample in samples:
+        groups[sample[0].bit_length()].append(sample)
+    return [
+        [max(0, round(fmean(column))) for column in zip(*groups[bits], strict=True)]
+        for bits in sorted(groups)
+    ]

@@ -1,0 +1,179 @@
+"""What the measured node goes through, as a follower and as the leader.
+
+Its peers are simulated, and take no time.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.demo.world import Unchecked
+from raftnow.tools.sim.world import World
+from rigs.costs.chip import Chip, Finished
+
+_CHIP = 1  # the id of the measured node
+_NODES, _MOST_NODES = 5, 15
+_KEYS = 250
+_LIMIT_US = 30_000_000
+
+Script = Iterator[Callable[[], object]]  # yields the conditions that it waits for
+
+
+class _NoChecks(Unchecked):
+    answers = deque(maxlen=0)
+
+
+class _Peers(World):
+    checks_class = _NoChecks  # they would miss the measured node's votes and log
+
+    def _boot(self, node):
+        if node.id != _CHIP:
+            super()._boot(node)
+
+
+class _Workload:
+    """A run of the script `_play` on a chip at `mhz`. `chip` has the measurements."""
+
+    heap_bytes: int
+
+    def __init__(self, mhz: int, on_progress: Callable[[str], object]) -> None:
+        self._on_progress = on_progress
+        self._world = world = _Peers(1, _NODES, boot_spread_ms=0)
+        self._is_connected = True
+        self._written = 0
+        self._script = self._boot_and_play()
+        self._condition: Callable[[], object] = lambda: True
+        self._limit_us = _LIMIT_US
+        self.chip = Chip(world.nodes[_CHIP], mhz, self.heap_bytes, self._advance, self._from_chip)
+        world.add_listener(lambda frame: self._is_connected and self.chip.enqueue_frame(frame))
+        self.chip.boot()
+
+    def _from_chip(self, frame: bytes) -> None:
+        if self._is_connected:
+            self._world.send_from_outside(frame)
+
+    def _advance(self, now_us: int) -> None:
+        self._world.run_until(max(now_us, self._world.now_us) / 1000)
+        if now_us > self._limit_us:
+            raise RuntimeError("the measured node makes no progress:\n" + self.chip.output())
+        if self._condition():
+            self._limit_us = now_us + _LIMIT_US
+            self._condition = next(self._script)
+
+    def _boot_and_play(self) -> Script:
+        yield from self._app_writes(1, 1)  # the node has booted, and its app has a session
+        self.chip.forget()
+        yield from self._play()
+        raise Finished
+
+    def _play(self) -> Script:
+        raise NotImplementedError
+
+    def _peer(self):
+        """Return a simulated node that is not the leader."""
+        return next(node for node in self._world.alive() if node.id != self._world.leader())
+
+    def _pause(self, time_ms: int) -> Script:
+        end_ms = self._world.now_ms + time_ms
+        yield lambda: self._world.now_ms >= end_ms
+
+    def _lead(self) -> Script:
+        for _ in range(20):
+            if self._peer().raft.leader == _CHIP:
+                return
+            self._world.transfer(_CHIP)
+            yield from self._pause(500)
+        raise RuntimeError("the measured node does not become the leader")
+
+    def _app_writes(self, writers: int, batches: int) -> Script:
+        """Let the app of the measured node write."""
+        returns = self.chip.samples["return"]
+        count = len(returns) + writers * batches
+        self.chip.set_writers(writers)
+        yield lambda: len(returns) >= count
+        self.chip.set_writers(0)
+        yield from self._pause(300)
+
+    def _write(self, batches: int, batch: int, keys: int = 5) -> Script:
+        """Let a peer write to keys of ten letters."""
+        for _ in range(batches):
+            proposals = []
+            for _ in range(batch):
+                self._written += 1
+                command = set_command("sensor %03d" % (self._written % keys), self._written)
+                proposals.append(self._world.propose(self._peer().id, command))
+            yield lambda proposals=proposals: all(each.code is not None for each in proposals)
+            yield from self._pause(10 + 5 * batch)
+
+
+class Everyday(_Workload):
+    """Idling, writes and reads with an almost empty store, and then a growing cluster.
+
+    Attributes:
+        observed: The idle load in each role, with five nodes.
+        policy: Chip.policy, with five nodes.
+    """
+
+    heap_bytes = 112 * 1024  # an ESP32's heap starts at 56 KB, and doubles while a node boots
+
+    def _play(self) -> Script:
+        self.observed: dict[str, float] = {}
+        yield from self._usual_work("follower")
+        yield from self._lead()
+        yield from self._usual_work("leader")
+        self.policy = self.chip.policy()
+        self._on_progress("%d nodes" % _MOST_NODES)
+        for node_id in range(_NODES + 1, _MOST_NODES + 1):
+            self._world.join(node_id)
+        yield lambda: len(self._peer().raft.configuration.members) == _MOST_NODES
+        yield from self._write(5, batch=1)
+        yield from self._pause(1000)
+        self._is_connected = False
+        yield self._world.leader
+        yield from self._pause(500)
+        self._is_connected = True
+        yield from self._pause(500)
+        yield from self._write(5, batch=1)
+
+    def _usual_work(self, role: str) -> Script:
+        self._on_progress("as a " + role)
+        chip, world = self.chip, self._world
+        began_us, busy_us = world.now_us, chip.busy_us
+        yield from self._pause(3000)
+        load = (chip.busy_us - busy_us) / (world.now_us - began_us)
+        self.observed[role + "_idle_percent"] = round(100 * load, 1)
+        yield from self._app_writes(1, 15)
+        yield from self._app_writes(12, 2)
+        yield from self._write(10, batch=1)
+        yield from self._write(2, batch=12)
+        for _ in range(5):
+            world.read(self._peer().id)
+            yield from self._pause(60)
+
+
+class Snapshots(_Workload):
+    """Packing, saving, sending and installing snapshots, while the store fills up."""
+
+    heap_bytes = 320 * 1024  # for large objects, a board's heap would grow
+
+    def _play(self) -> Script:
+        yield from self._lead()
+        self._on_progress("a follower needs a snapshot")
+        self._world.crash(_NODES)
+        yield from self._write(self._snapshot_entries(), batch=1, keys=_KEYS // 8)
+        self._world.restart(_NODES)
+        yield from self._pause(1000)
+        self._on_progress("the store fills up")
+        yield from self._write(self._snapshot_entries(), batch=5, keys=_KEYS)
+        self._on_progress("the node needs a snapshot")
+        self._is_connected = False
+        yield self._world.leader
+        yield from self._write(2 * self._snapshot_entries(), batch=1, keys=_KEYS)
+        self._is_connected = True
+        yield lambda: "restore" in self.chip.samples
+        yield from self._pause(500)
+
+    def _snapshot_entries(self) -> int:
+        """Return a number of entries after which the log has been compacted."""
+        settings = self._peer().config.settings
+        return settings.snapshot_entries + settings.keep_entries + 1

@@ -1,0 +1,151 @@
+"""The points at which a node's processor time is divided into kinds of work.
+
+`make costs` and `raftnow measure` measure the time between these points, and the simulator charges
+it there. Each instruction belongs to exactly one kind, so the total stays right when code moves.
+This file runs on MicroPython too. The wrappers have fixed arguments, so that they do not allocate.
+"""
+
+# How a mark changes the stack of unfinished work.
+ENTER = 0  # nested work begins
+LEAVE = 1  # it ends, and the enclosing work continues
+SWITCH = 2  # the innermost work ends, and other work takes its place
+LABEL = 3  # the innermost work continues; its kind and size are only known now
+
+_TYPE = 0x1F  # the bits of a frame's second byte that hold its type
+
+# {kind: (what it includes, what its size counts)}
+KINDS = {
+    "step": ("a step of the driver without frames or work", ""),
+    "skip": ("a frame that is read, until it is dropped or decoded", ""),
+    "in": ("a frame that is decoded, checked and handled", "bytes"),
+    "out": ("a frame that is encoded and sent", "bytes"),
+    "core": ("running the timers and the core", "members"),
+    "entry": ("adding a log entry to the journal", "bytes"),
+    "sync": ("syncing the journal, without the flash chip's time", ""),
+    "apply": ("applying committed entries, until their first command", ""),
+    "command": ("applying a command", "position in its batch"),
+    "pack": ("packing a snapshot", "bytes"),
+    "save": ("saving a snapshot, without the flash chip's time", "bytes"),
+    "restore": ("restoring a snapshot", "bytes"),
+    "propose": ("proposing a command", ""),
+    # These lie outside the driver, so `attach` does not mark them.
+    "loop": ("the main loop, from a step until it waits", ""),
+    "wake": ("the main loop and asyncio, from a wait until the next step", ""),
+    "call": ("an app's call of `set`, without proposing", "concurrent calls"),
+    "return": ("from the result of that call until it returns", "concurrent calls"),
+    "collect": ("a garbage collection", ""),
+}
+
+
+def attach(driver, mark) -> None:
+    """Make `driver` call `mark(move, kind, frame_type, size)` at each point.
+
+    `kind` is None if the mark names no work, and `frame_type` is 0 unless it is "in" or "out".
+    """
+    _attach_frames(driver, mark)
+    _attach_state_machine(driver, mark)
+    raft, journal, replica = driver.raft, driver.journal, driver.replica
+    step, run_core, propose = driver.step, driver._run_core, replica.propose
+    entry, sync, save = journal.entry, journal.sync, journal.snapshot
+
+    def marked_step():
+        mark(ENTER, "step", 0, 0)
+        due_ms = step()
+        mark(LEAVE, None, 0, 0)
+        return due_ms
+
+    def marked_run_core():
+        mark(ENTER, "core", 0, len(raft.configuration.members))
+        due_ms = run_core()
+        mark(LEAVE, None, 0, 0)
+        return due_ms
+
+    def marked_propose(command, answer, fence=b""):
+        mark(ENTER, "propose", 0, 0)
+        propose(command, answer, fence)
+        mark(LEAVE, None, 0, 0)
+
+    def marked_entry(index, log_entry, applied_index=0):
+        mark(ENTER, "entry", 0, len(log_entry[2]))
+        entry(index, log_entry, applied_index)
+        mark(LEAVE, None, 0, 0)
+
+    def marked_sync():
+        mark(ENTER, "sync", 0, 0)
+        sync()
+        mark(LEAVE, None, 0, 0)
+
+    def marked_save(snapshot):
+        mark(ENTER, "save", 0, len(snapshot.data))
+        save(snapshot)
+        mark(LEAVE, None, 0, 0)
+
+    driver.step, driver._run_core, replica.propose = marked_step, marked_run_core, marked_propose
+    journal.entry, journal.sync, journal.snapshot = marked_entry, marked_sync, marked_save
+
+
+def _attach_frames(driver, mark) -> None:
+    radio, codec = driver.radio, driver.codec
+    # Taken from the class, because a simulated radio outlives its driver and is attached again.
+    receive, send = type(radio).receive, type(radio).send
+    decode, to_radio = codec.decode, driver._to_radio
+
+    def marked_receive():
+        length = receive(radio)
+        if length:
+            mark(SWITCH, "skip", 0, 0)
+        return length
+
+    def marked_decode(frame, length, message):
+        mark(SWITCH, "in", frame[1] & _TYPE, length)
+        return decode(frame, length, message)
+
+    def marked_to_radio(message):
+        mark(ENTER, None, 0, 0)
+        to_radio(message)
+        mark(LEAVE, None, 0, 0)
+
+    def marked_send(frame):
+        mark(LABEL, "out", frame[1] & _TYPE, len(frame))
+        return send(radio, frame)
+
+    radio.receive, radio.send = marked_receive, marked_send
+    codec.decode, driver._to_radio = marked_decode, marked_to_radio
+
+
+def _attach_state_machine(driver, mark) -> None:
+    raft, state_machine = driver.raft, driver.state_machine
+    apply_entries, apply = raft.apply, state_machine.apply
+    pack, restore = state_machine.snapshot, state_machine.restore
+    position = 0
+
+    def marked_apply_entries(on_applied):
+        nonlocal position
+        if raft.commit_index == raft.applied_index:
+            return apply_entries(on_applied)
+        position = 0
+        mark(ENTER, "apply", 0, 0)
+        result = apply_entries(on_applied)
+        mark(LEAVE, None, 0, 0)
+        return result
+
+    def marked_apply(command):
+        nonlocal position
+        position += 1
+        mark(SWITCH, "command", 0, position)
+        return apply(command)
+
+    def marked_pack():
+        mark(ENTER, None, 0, 0)
+        data = pack()
+        mark(LABEL, "pack", 0, len(data))
+        mark(LEAVE, None, 0, 0)
+        return data
+
+    def marked_restore(data):
+        mark(ENTER, "restore", 0, len(data))
+        restore(data)
+        mark(LEAVE, None, 0, 0)
+
+    raft.apply, state_machine.apply = marked_apply_entries, marked_apply
+    state_machine.snapshot, state_machine.restore = marked_pack, marked_restore
