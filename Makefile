@@ -110,7 +110,7 @@ home-assistant: $(VENV)/test.installed ## test virtual boards with a real Home A
 	@$(RIGS) home-assistant $(ARGS)
 
 bench: $(VENV)/test.installed ## measure airtime, latency and failover in the simulator
-	@$(RIGS) bench $(NAME:%=--name %) $(ARGS)
+	@$(RIGS) bench $(NAME:%=--name %) $(MINUTES:%=--minutes %) $(ARGS)
 
 costs: $(VENV)/test.installed images ## measure the simulator's cost table on the official MicroPython
 	@$(RIGS) costs $(ARGS)

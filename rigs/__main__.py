@@ -156,8 +156,11 @@ def bench(
     name: Annotated[
         list[str] | None, typer.Option(help="Only this benchmark. Repeat it for more.")
     ] = None,
+    minutes: Annotated[
+        float, typer.Option(min=0.1, help="Simulated minutes of 'full_store' and 'layouts'.")
+    ] = 60,
 ):
-    """Measure airtime, latency and recovery in the simulator.
+    """Measure latency, load, airtime and recovery in the simulator, and check the goals.
 
     Each benchmark prints a table, and writes build/bench/NAME.json. The last
     line is a JSON object.
@@ -165,7 +168,7 @@ def bench(
     from rigs.bench import report as benchmarks
 
     try:
-        report(benchmarks.bench(name or ()))
+        report(benchmarks.bench(name or (), minutes=minutes))
     except ValueError as error:
         fail(str(error))
 

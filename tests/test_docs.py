@@ -37,7 +37,7 @@ def test_the_generated_parts_are_up_to_date(path):
 
 def test_document_without_a_generated_section_is_rejected():
     with pytest.raises(ValueError, match="inside.md has no part 'chip'"):
-        tables.rewritten(tables.INSIDE, "")
+        tables.rewritten(tables.BENCHMARKS, "")
 
 
 def test_the_example_in_the_docstring_of_the_core_runs():

@@ -1,6 +1,6 @@
 """Benchmarks of the protocol in the simulator: `make bench`, docs/benchmarks.md.
 
-benchmarks.py, layouts.py   the measurements
-cluster.py                  the simulated cluster that they use
-goals.py, report.py         compare the results with our goals, and print them
+chip.py, benchmarks.py, layouts.py   the measurements
+cluster.py, viewer.py                the simulated cluster that they use, and a host that watches it
+goals.py, report.py                  compare the results with our goals, and print them
 """

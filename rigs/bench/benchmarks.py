@@ -50,7 +50,7 @@ def airtime(writes=100, nodes=NODES, losses=LOSSES):
     return {**top, "rows": rows}
 
 
-def failover(deaths=300, nodes=5, losses=(0.0, 0.05, 0.2)):
+def failover(deaths=200, nodes=5, losses=(0.0, 0.05, 0.2)):
     """Failover time in ms, from the last frame of a leader that loses power to the next leader and
     to the next committed write.
 

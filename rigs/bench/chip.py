@@ -56,7 +56,7 @@ def throughput(tasks=(1, 8, 32), seconds=10, nodes=5, mhz=MHZ):
     return {"most_committed": max(row["committed"] for row in rows), "rows": rows}
 
 
-def full_store(minutes=2.0, nodes=5, mhz=MHZ):
+def full_store(minutes=60, nodes=5, mhz=MHZ):
     """A full store, three apps that write without a pause, and a viewer.
 
     `longest_gap` is the longest time in ms between two heartbeats, of any leader. `elections`

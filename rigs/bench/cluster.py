@@ -27,7 +27,7 @@ class BenchCluster:
     Args:
         nodes: The number of nodes, of which `voters` vote.
         loss: The share of frames (0..1) that a receiver misses.
-        mhz: The frequency of the nodes' processors.
+        mhz: The frequency of the nodes' processors, or None if their work takes no time.
         slow: The nodes with an ESP32-C6, which always sends at 1 Mbit/s.
         settings: Settings for the nodes' config.
     """
@@ -37,7 +37,7 @@ class BenchCluster:
         nodes,
         loss=0.0,
         seed=1,
-        mhz=MHZ,
+        mhz: int | None = MHZ,
         slow=(),
         voters=VOTERS_MAX,
         **settings,
@@ -48,7 +48,7 @@ class BenchCluster:
             boot_spread_ms=0,
             drift_ppm=0,
             settings=settings,
-            timing=Timing(mhz),
+            timing=Timing(mhz) if mhz else None,
             voters=voters,
         )
         world.air.use("radio")

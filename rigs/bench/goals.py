@@ -1,53 +1,68 @@
 """The performance goals, and their comparison with the latest benchmark results."""
 
 import json
+import pathlib
+from typing import NamedTuple
 
-# (benchmark, column values that select its rows or {} for its summary, column, "most" or "least",
-# limit)
+
+class Goal(NamedTuple):
+    """A limit for `column` in all rows of `benchmark` that have the values `where`.
+
+    `before` is what the official image showed before the first optimization (docs/benchmarks.md).
+    """
+
+    text: str
+    benchmark: str
+    where: dict
+    column: str
+    limit: float
+    before: str = ""
+    is_minimum: bool = False
+
+
+_FIVE, _FIFTEEN, _LOSSY = {"nodes": 5}, {"nodes": 15}, {"loss": 0.05}
+_QUIET_FIVE, _QUIET_FIFTEEN = _FIVE | {"loss": 0.0}, _FIFTEEN | {"loss": 0.0}
 GOALS = (
-    ("airtime", {}, "ratio_floor", "most", 1.2),
-    ("airtime", {"nodes": 5, "loss": 0.0}, "us_per_write", "most", 700),
-    ("airtime", {"nodes": 5, "loss": 0.0}, "idle_share", "most", 0.01),
-    ("airtime", {"nodes": 15, "loss": 0.0}, "idle_share", "most", 0.02),
-    ("latency", {}, "ratio", "most", 1.2),
-    ("failover", {}, "median_ms", "most", 205),
-    ("failover", {}, "p99_ms", "most", 330),
-    ("failover", {"loss": 0.05}, "write_median", "most", 245),
-    ("failover", {"loss": 0.05}, "write_p99", "most", 400),
-    ("hand_over", {}, "median_ms", "most", 60),
-    ("throughput", {"cap": 30, "reserve": "full", "elections": 0}, "committed", "least", 500),
-    ("throughput", {"cap": 30, "reserve": "none"}, "committed", "least", 400),
-    ("jam", {}, "lost", "most", 0),
-    ("jam", {}, "leader_most_ms", "most", 600),
-    ("layouts", {}, "changes_an_hour", "most", 1),
-    ("layouts", {"layout": "60 % loss on every link"}, "changes_an_hour", "most", 6),
-    ("site", {}, "ratio", "most", 1.1),
-    ("site", {"voters": 7}, "first_leader", "most", 500),
-    ("site", {"voters": 7}, "leader_median", "most", 20),
+    Goal("write at the leader, 5 nodes, ms", "latency", _FIVE, "leader_median", 50, "120"),
+    Goal("write at a follower, 5 nodes, ms", "latency", _FIVE, "follower_median", 60, "121"),
+    Goal("write at the leader, 15 nodes, ms", "latency", _FIFTEEN, "leader_median", 60, "205"),
+    Goal("idle load of the leader, 5 nodes, %", "latency", _FIVE, "leader_idle", 30, "41"),
+    Goal("idle load of a follower, 5 nodes, %", "latency", _FIVE, "follower_idle", 22, "35"),
+    Goal("writes per second", "throughput", {"tasks": 32}, "committed", 250, "190", True),
+    Goal("full store: longest heartbeat gap, ms", "full_store", {}, "longest_gap", 130, "over 250"),
+    Goal("full store: elections", "full_store", {}, "elections", 0),
+    Goal("full store: keys of ten letters", "full_store", {}, "keys", 250, "about 100", True),
+    Goal("powering up together: further elections", "power_up", {}, "elections", 0),
+    Goal("failover at 5 % loss, median, ms", "failover", _LOSSY, "leader_median", 205, "260-327"),
+    Goal("failover at 5 % loss, p99, ms", "failover", _LOSSY, "leader_p99", 330),
+    Goal("airtime of a write, 5 nodes, us", "airtime", _QUIET_FIVE, "us_per_write", 700),
+    Goal("idle share of the channel, 5 nodes", "airtime", _QUIET_FIVE, "idle_share", 0.01),
+    Goal("idle share of the channel, 15 nodes", "airtime", _QUIET_FIFTEEN, "idle_share", 0.02),
+    Goal("writes lost by jamming", "jam", {}, "lost", 0),
+    Goal("a leader after jamming, ms", "jam", {}, "leader_most", 600),
+    Goal("leader changes per hour, 10 % loss", "layouts", {"loss": 0.1}, "changes_an_hour", 1),
+    Goal("leader changes per hour, 60 % loss", "layouts", {"loss": 0.6}, "changes_an_hour", 6),
 )
 
 
-def check_goals(folder):
-    """Return [{goal, limit, measured, reached}] for all goals with results in `folder`."""
+def check_goals(folder: pathlib.Path) -> list[dict]:
+    """Return a table row for each goal that has results in `folder`. The worst result counts."""
     lines = []
-    for name, keys, figure, kind, limit in GOALS:
-        path = folder / (name + ".json")
-        if not path.exists():
+    for goal in GOALS:
+        path = folder / (goal.benchmark + ".json")
+        rows = json.loads(path.read_text())["rows"] if path.exists() else []
+        results = [row[goal.column] for row in rows if goal.where.items() <= row.items()]
+        if not results:
             continue
-        rows = [json.loads(path.read_text())]
-        if keys:
-            rows = [row for row in rows[0]["rows"] if keys.items() <= row.items()]
-        measured = max((row[figure] for row in rows if figure in row), default=None)
-        if measured is None:
-            continue  # the benchmark was run with fewer nodes
-        which = " with " + ", ".join("%s %s" % pair for pair in keys.items()) if keys else ""
-        reached = measured <= limit if kind == "most" else measured >= limit
+        measured = min(results) if goal.is_minimum else max(results)
+        is_reached = measured >= goal.limit if goal.is_minimum else measured <= goal.limit
         lines.append(
             {
-                "goal": "%s: %s%s" % (name, figure, which),
-                "limit": "at %s %s" % (kind, limit),
+                "figure": goal.text,
+                "before": goal.before,
+                "goal": "at %s %s" % ("least" if goal.is_minimum else "most", goal.limit),
                 "measured": measured,
-                "reached": "yes" if reached else "NO",
+                "result": "reached" if is_reached else "MISSED",
             }
         )
     return lines

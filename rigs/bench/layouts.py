@@ -7,6 +7,7 @@ from raftnow.tools.sim.world import World
 
 _SETTLE_MS = 30_000
 _LOSS = 0.1  # share of frames that each link loses
+_LOSSY, _HEAVY_LOSS = "60 % loss on every link", 0.6
 _WEAK = 0.7  # loss rate of frames from a node with a weak battery
 
 
@@ -21,13 +22,13 @@ LAYOUTS = {
     "a chain of five": lambda world: world.partition([[1, 2], [2, 3], [3, 4], [4, 5]]),
     "two cells, node 3 in both": lambda world: world.partition([[1, 2, 3], [3, 4, 5]]),
     "two weak batteries": _weak,
-    "60 % loss on every link": lambda world: world.lose(0.6),
+    _LOSSY: lambda world: world.lose(_HEAVY_LOSS),
 }
 
 
 def layouts(minutes=60):
     """Leader changes per hour without any node failure, at 10 % loss, and the acks per second of
-    the idle cluster.
+    the idle cluster. These nodes take no processor time.
     """
     with Pool() as pool:
         rows = pool.starmap(_watch, [(name, minutes) for name in LAYOUTS], 1)
@@ -49,6 +50,7 @@ def _watch(name, minutes):
     world.run(60_000 * minutes)
     return {
         "layout": name,
+        "loss": _HEAVY_LOSS if name == _LOSSY else _LOSS,
         "changes_an_hour": round(60 * (len(world.checks.leaders) - led) / minutes, 1),
         "acks_a_second": round(acks / 60 / minutes, 1),
     }

@@ -1,49 +1,58 @@
 """Run benchmarks, print their tables, and save the results as JSON files."""
 
+import inspect
 import json
 import pathlib
 
 from rich.console import Console
 from rich.table import Table
 
-from rigs.bench import benchmarks, layouts
+from rigs.bench import benchmarks, chip, layouts
 from rigs.bench.goals import check_goals
 from rigs.docs import tables
 
+# To add a benchmark, list its function here. It returns {"rows": [{column: value}]} and may take
+# the options of `bench`. Its docstring and its table then appear in docs/benchmarks.md.
 BENCHMARKS = {
-    "airtime": benchmarks.airtime,
-    "latency": benchmarks.latency,
-    "throughput": benchmarks.throughput,
-    "failover": benchmarks.failover,
-    "hand_over": benchmarks.hand_over,
-    "jam": benchmarks.jam,
-    "catch_up": benchmarks.catch_up,
-    "layouts": layouts.layouts,
-    "site": benchmarks.site,
+    function.__name__: function
+    for function in (
+        chip.latency,
+        chip.throughput,
+        chip.full_store,
+        chip.power_up,
+        benchmarks.airtime,
+        benchmarks.failover,
+        benchmarks.hand_over,
+        benchmarks.jam,
+        benchmarks.catch_up,
+        layouts.layouts,
+    )
 }
 FOLDER = pathlib.Path("build/bench")
 
 
 def write_document(folder=FOLDER, document=tables.BENCHMARKS):
-    """Write the latest results into the tables of `document`.
-
-    The goals table is updated only if all benchmarks have results; otherwise it would lose rows.
-    """
-    parts = {}
-    if all((folder / (name + ".json")).exists() for name in BENCHMARKS):
-        parts["goals"] = check_goals(folder)
-    if (folder / "site.json").exists():
-        parts["site"] = json.loads((folder / "site.json").read_text())["rows"]
-    made = {
-        name: tables.markdown(lines[0], [line.values() for line in lines])
-        for name, lines in parts.items()
-        if lines
-    }
+    """Write the latest results into `document`, if all benchmarks have results."""
+    paths = {name: folder / (name + ".json") for name in BENCHMARKS}
+    if not all(path.exists() for path in paths.values()):
+        return
+    sections = [
+        "### %s\n\n%s\n\n%s"
+        % (name, inspect.getdoc(BENCHMARKS[name]), _markdown(json.loads(path.read_text())["rows"]))
+        for name, path in paths.items()
+    ]
+    made = {"goals": _markdown(check_goals(folder)), "results": "\n".join(sections)}
     document.write_text(tables.with_parts(document, document.read_text(), made))
 
 
-def bench(names=(), folder=FOLDER, console=None):
+def _markdown(lines):
+    return tables.markdown(lines[0], [line.values() for line in lines])
+
+
+def bench(names=(), folder=FOLDER, console=None, **options):
     """Run the benchmarks with these `names`, or all, and save their rows in `folder`/NAME.json.
+
+    Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
 
     Returns:
         {"ok": True, name: its summary}.
@@ -58,7 +67,8 @@ def bench(names=(), folder=FOLDER, console=None):
     console = console or Console(stderr=True)
     result: dict[str, object] = {"ok": True}
     for name in names or BENCHMARKS:
-        numbers = BENCHMARKS[name]()
+        parameters = inspect.signature(BENCHMARKS[name]).parameters
+        numbers = BENCHMARKS[name](**{key: options[key] for key in options.keys() & parameters})
         folder.mkdir(parents=True, exist_ok=True)
         (folder / (name + ".json")).write_text(json.dumps({"name": name, **numbers}, indent=1))
         console.print("[bold]%s[/]: %s" % (name, " ".join(BENCHMARKS[name].__doc__.split())))

@@ -66,7 +66,7 @@ class _Work:
     cost: list[float] = field(default_factory=lambda: [0, 0, 0])
 
 
-class Chip(OfficialInterpreter):
+class MeasuredChip(OfficialInterpreter):
     """A chip that takes the place of the simulated `node`, which must not be running.
 
     Args:

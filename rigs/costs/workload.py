@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.demo.world import Unchecked
 from raftnow.tools.sim.world import World
-from rigs.costs.chip import Chip, Finished
+from rigs.costs.chip import Finished, MeasuredChip
 
 _CHIP = 1  # the id of the measured node
 _NODES, _MOST_NODES = 5, 15
@@ -44,7 +44,9 @@ class _Workload:
         self._script = self._boot_and_play()
         self._condition: Callable[[], object] = lambda: True
         self._limit_us = _LIMIT_US
-        self.chip = Chip(world.nodes[_CHIP], mhz, self.heap_bytes, self._advance, self._from_chip)
+        self.chip = MeasuredChip(
+            world.nodes[_CHIP], mhz, self.heap_bytes, self._advance, self._from_chip
+        )
         world.add_listener(lambda frame: self._is_connected and self.chip.enqueue_frame(frame))
         self.chip.boot()
 
@@ -111,7 +113,7 @@ class Everyday(_Workload):
 
     Attributes:
         observed: The idle load in each role, with five nodes.
-        policy: Chip.policy, with five nodes.
+        policy: MeasuredChip.policy, with five nodes.
     """
 
     heap_bytes = 112 * 1024  # an ESP32's heap starts at 56 KB, and doubles while a node boots

@@ -7,7 +7,7 @@ from raftnow.raft import names, wire
 from raftnow.tools.boards import images
 from raftnow.tools.boards.source import SIZE_MAX
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim import timing
+from raftnow.tools.sim import probes, timing
 from raftnow.tools.sim.scenario import Scenario, found
 from rigs.spec import campaign as spec
 
@@ -15,7 +15,6 @@ README = ROOT / "README.md"
 _DOCS = ROOT / "docs"
 PROTOCOL = _DOCS / "protocol.md"
 BENCHMARKS = _DOCS / "benchmarks.md"
-INSIDE = _DOCS / "inside.md"
 FIRST_BOARDS = _DOCS / "first-boards.md"
 SPECIFICATION = _DOCS / "specification.md"
 TEACHING = _DOCS / "teaching.md"
@@ -45,10 +44,17 @@ def protocol_tables():
     return made
 
 
-def inside_tables():
-    """Return {name: Markdown} for the generated parts of docs/inside.md."""
-    rows = [(part.what, part.us, part.source) for part in timing.TABLE.values()]
-    return {"chip": markdown(("what", "microseconds", "where from"), rows)}
+def benchmarks_tables():
+    """Return {name: Markdown} for the parts of docs/benchmarks.md that need no benchmark run."""
+    rows = []
+    for name, points in timing.costs().work.items():
+        size, instructions, misses, _ = points[-1 if name in timing.SNAPSHOT_KINDS else 0]
+        what, unit = probes.KINDS[name.split()[0]]
+        times_ms = [timing.duration_us(instructions, misses, mhz) / 1000 for mhz in (160, 240)]
+        counts = unit and "%s: %d" % (unit, size), instructions, misses
+        rows.append(("`%s`" % name, what, *counts, *("%.1f" % each for each in times_ms)))
+    heads = "name", "work", "size", "instructions", "misses", "ms at 160 MHz", "ms at 240 MHz"
+    return {"costs": markdown(heads, rows)}
 
 
 def first_boards_tables():
@@ -90,7 +96,7 @@ def your_app_parts():
 DOCUMENTS = {
     README: readme_parts,
     PROTOCOL: protocol_tables,
-    INSIDE: inside_tables,
+    BENCHMARKS: benchmarks_tables,
     FIRST_BOARDS: first_boards_tables,
     SPECIFICATION: specification_parts,
     TEACHING: teaching_tables,

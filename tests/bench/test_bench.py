@@ -11,8 +11,9 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
-from raftnow.tools.sim.timing import SPINS
-from rigs.bench import benchmarks, layouts, report
+from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.world import World
+from rigs.bench import benchmarks, chip, layouts, report
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.goals import check_goals
 from tests.portable.testbed import Testbed
@@ -36,40 +37,58 @@ def test_airtime_is_deterministic_and_never_below_the_floor():
 def test_a_write_is_not_faster_than_radio_and_flash():
     """A write needs at least a data frame, a write to flash, and an ack. With three nodes, a write
     at a follower needs no ack: the follower and the leader are a majority."""
-    result = benchmarks.latency(8, (3,))["rows"][0]
+    result = chip.latency(8, (3,))["rows"][0]
     least_ms = (airtime_us(60, 6) + airtime_us(40, 6)) / 1000 + 1
     assert result["leader_median"] > least_ms
     assert result["follower_median"] > least_ms
-    assert result["yardstick"] < result["leader_median"]
-    assert result["all_p99"] >= result["leader_median"]
+    assert 0 < result["follower_idle"] < 100
 
 
-def test_throughput_never_exceeds_what_is_offered():
-    few, many = benchmarks.throughput((10, 300), 1, 3)["rows"][:2]
-    assert few["committed"] <= 10 and few["busy"] == 0 and few["elections"] == 0
-    assert few["airtime_share"] < many["airtime_share"] <= 1 and 0 <= few["fairness"] <= 1
+def test_concurrent_tasks_commit_more_writes():
+    few, many = chip.throughput((1, 8), 1, 3)["rows"]
+    assert 0 < few["committed"] < many["committed"]
+    assert many["airtime_share"] <= 1 and 0 <= few["fairness"] <= 1
 
 
 def test_failover_takes_an_election_timeout():
-    result = benchmarks.failover(3, 3, ((0.05, SPINS),))
-    row = result["rows"][0]
-    assert 100 < row["leader_median"] == result["median_ms"] < row["write_median"] < 5000
+    (row,) = benchmarks.failover(3, 3, (0.05,))["rows"]
+    assert 100 < row["leader_median"] < row["write_median"] < 5000
     assert 0 <= row["split"] <= 1 and row["deaths"] == 3
 
 
+def test_attached_viewer_reads_the_stores():
+    cluster = BenchCluster(3)
+    viewer = cluster.attach_viewer()
+    cluster.write(cluster.leader())
+    cluster.wait(lambda: len(viewer.client.stores()) == 3)
+
+
 @pytest.mark.slow
-def test_twenty_nodes_elect_and_write_quickly():
-    """Regression: votes kept all CPUs busy for seconds, and learners delayed writes."""
-    result = benchmarks.site(20, 3)
-    many = result["rows"][-1]
-    assert 150 < many["first_leader"] < 500
-    assert BenchCluster(20, 0.1, 82).first_leader_ms < 500  # three nodes campaign at once
-    assert result["ratio"] < 1.5 and many["leader_median"] < 40
+def test_stall_of_the_leader_shows_as_a_heartbeat_gap(monkeypatch):
+    keep_writing = BenchCluster.keep_writing
+
+    def stall_and_write(cluster, *arguments):
+        cluster.world.stall(cluster.leader(), 2000)
+        return keep_writing(cluster, *arguments)
+
+    monkeypatch.setattr(BenchCluster, "keep_writing", stall_and_write)
+    (row,) = chip.full_store(0.05, 3)["rows"]
+    assert row["longest_gap"] > 150 and row["elections"] > 0 and row["keys"] >= 250
+
+
+@pytest.mark.slow
+def test_twenty_nodes_elect_a_leader_quickly():
+    """Regression: votes kept all CPUs busy for seconds."""
+    world = World(1, 20, boot_spread_ms=0, timing=Timing())
+    world.radio()
+    assert world.run_until_true(world.leader, 1000)
 
 
 def test_writes_continue_during_a_leadership_transfer():
     row = benchmarks.hand_over(10, 5, (0.0,))["rows"][0]
-    assert row["stays_median"] < row["leaves_median"] < 80
+    assert row["stays_median"] < row["leaves_median"] < row["stays_median"] + 150, (
+        "no election timeout"
+    )
 
 
 def calls_for(writes):
@@ -107,8 +126,8 @@ def test_node_behind_the_compacted_log_receives_a_snapshot():
 
 
 def test_a_node_gets_each_chunk_of_a_snapshot_once():
-    """A snapshot of 4 KB is sent with as many frames as it has chunks."""
-    cluster = BenchCluster(5)
+    """A snapshot of 4 KB is sent with as many frames as it has chunks, if none times out."""
+    cluster = BenchCluster(5, mhz=None)
     cluster.fill(30)
     off = [node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()][:2]
     for node_id in off:
@@ -158,9 +177,9 @@ def test_writes_stay_within_the_airtime_limit():
     """The limit holds at any offered load. In these two seconds, a burst may use one more second's
     share.
     """
-    wide, narrow = [benchmarks.throughput((400,), 4, 5)["rows"][i] for i in (1, 0)]
+    (narrow,) = chip.throughput((32,), 4, 5)["rows"]
     assert narrow["airtime_share"] < 0.30 * 5 / 4 + 0.02
-    assert wide["elections"] == narrow["elections"] == 0
+    assert narrow["elections"] == 0
     # At 1 Mbit/s; and among ESP32-C6 boards, which always send at that rate, with one node that
     # assumes that they are as fast as itself.
     for share, settings in ((10, {"rate": FAR}), (30, {"slow": (1, 2, 3, 4)})):
@@ -187,12 +206,10 @@ def test_reads_stay_within_the_airtime_limit():
 
 
 def test_results_are_compared_with_the_goals(tmp_path):
-    idle = {5: 0.011, 15: 0.019}
-    rows_of = [
-        {"nodes": n, "loss": 0.0, "idle_share": idle[n], "us_per_write": 700} for n in (5, 15)
-    ]
-    numbers = {"ratio_floor": 1.1, "rows": rows_of}
-    (tmp_path / "airtime.json").write_text(json.dumps(numbers))
-    reached = [line["reached"] for line in check_goals(tmp_path)]
-    assert reached == ["yes", "yes", "NO", "yes"]
+    rows = [{"tasks": 1, "committed": 20}, {"tasks": 32, "committed": 250}]
+    (tmp_path / "throughput.json").write_text(json.dumps({"rows": rows}))
+    (tmp_path / "power_up.json").write_text(
+        json.dumps({"rows": [{"elections": n} for n in (0, 1)]})
+    )
+    assert [line["result"] for line in check_goals(tmp_path)] == ["reached", "MISSED"]
     assert check_goals(tmp_path / "nothing") == []

@@ -2,15 +2,19 @@
 
 import itertools
 
+import pytest
+
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import ACK, COMMITTED
-from raftnow.tools.sim.timing import LOOPS, SECTORS, SLEEPS, SPINS, TABLE, TICK_US, Timing
+from raftnow.tools.sim import probes
+from raftnow.tools.sim.timing import SECTORS, TICK_US, Costs, Processor, Timing, costs
 from raftnow.tools.sim.world import World
+from rigs.bench import chip
 from rigs.bench.cluster import BenchCluster
 
 
-def world(timing=None, seed=3):
-    built = World(seed, 3, boot_spread_ms=0, timing=timing)
+def world(**hardware):
+    built = World(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
     assert built.run_until_true(lambda: built.leader() and built.checks.all_equal(), 5000)
     assert built.run_until_true(built.is_quiescent, 20_000)
     write_ms(built)  # it opens a session first
@@ -20,31 +24,58 @@ def world(timing=None, seed=3):
 def write_ms(built):
     """Return the latency of a write on the leader, in ms."""
     asked = built.propose(built.leader(), set_command(0, 7))
-    assert built.run_until_true(lambda: asked.code is not None, 5000)
+    assert built.run_until_true(lambda: asked.took_ms is not None, 5000)
     assert asked.code == COMMITTED
     return asked.took_ms
 
 
-def test_a_write_takes_as_long_as_its_parts():
-    parts = (("encode", 2), ("decode", 1), ("program", 2))
-    least_ms = sum(times * TABLE[what].us for what, times in parts) / 1000
-    assert write_ms(world()) + least_ms < write_ms(world(Timing())) < 20
+def test_simulated_idle_load_is_that_of_the_emulated_chip():
+    observed = costs().observed
+    (row,) = chip.latency(16, (5,), observed["mhz"])["rows"]
+    for role in ("leader", "follower"):
+        assert row[role + "_idle"] == pytest.approx(observed[role + "_idle_percent"], rel=0.25)
 
 
-def test_sleeping_loop_wakes_only_on_ticks():
-    timing = Timing(SLEEPS)
-    for now_us in (0, 1, 123_456):
-        for number in (1, 2):
-            at_us = timing.wakes_us(now_us, number)
-            assert 0 <= at_us - now_us < TICK_US
-            assert timing.wakes_us(at_us, number) == at_us
-            assert Timing(SPINS).wakes_us(now_us, number) == now_us
-    assert timing.wakes_us(0, 1) != timing.wakes_us(0, 2)
-    assert write_ms(world(timing)) > write_ms(world(Timing(SPINS)))
+def test_every_kind_of_work_is_charged(monkeypatch):
+    """A probe is silently bypassed if the firmware keeps a reference to the original method."""
+    charged, charge = set(), Processor.charge
+    monkeypatch.setattr(Processor, "charge", lambda *args: (charged.add(args[1]), charge(*args))[1])
+    cluster = BenchCluster(3, snapshot_entries=4, keep_entries=0)
+    behind = cluster.followers()[0]
+    cluster.world.crash(behind)
+    for _ in range(30):
+        cluster.write(cluster.leader())
+    cluster.world.restart(behind)
+    cluster.settled()
+    assert charged == set(probes.KINDS)
+
+
+def test_costs_are_interpolated_between_measured_sizes():
+    points = [[100, 1000, 10, 0], [300, 3000, 50, 16]]
+    table = Costs({"pack": points, "in AppendEntries leader": points}, {}, None, 1, 0)
+    sizes = 50, 100, 200, 600
+    assert [table.counts("pack", 0, True, size)[1] for size in sizes] == [10, 10, 30, 100]
+    assert table.counts("in", ACK, False, 600) == [3000, 50, 16], "unmeasured type, role and size"
+
+
+def test_slower_processor_is_busier():
+    slow, fast = (BenchCluster(3, mhz=mhz) for mhz in (160, 240))
+    assert slow.load(slow.leader(), 3000) > fast.load(fast.leader(), 3000)
+
+
+def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
+    node = world().nodes[1]
+    for sleep_ms in (10, 0):
+        monkeypatch.setattr(node.driver, "sleep_ms", lambda sleep_ms=sleep_ms: sleep_ms)
+        ends_us = [node.processor.wait(at_us, at_us + 500, False) - at_us for at_us in range(9999)]
+        if sleep_ms:
+            assert 10_000 <= min(ends_us) < 10_002 and 19_998 <= max(ends_us) < 10_000 + TICK_US
+        else:
+            assert set(ends_us) == {500} and node.processor.notices_us(123) == 123
 
 
 def test_sectors_are_erased_in_the_background_when_idle():
-    built = world(Timing(SPINS))
+    built = world()
     storage = built.nodes[built.leader()].driver.journal.storage
     assert storage.ready == SECTORS - 1 and not storage.dirty
     for _ in range(300):
@@ -54,32 +85,11 @@ def test_sectors_are_erased_in_the_background_when_idle():
     assert storage.forced == 0 and not storage.dirty
 
 
-def test_garbage_is_collected():
-    built = world(Timing(SPINS))
-    node = built.nodes[1]
-    node.garbage = 0
-    built.run(100)
-    some = node.garbage
-    built.run(20_000)
-    assert some > 0 and node.garbage < 60_000
-
-
-def test_a_loop_does_not_sleep_while_it_expects_answers():
-    """Regression: each response waited for the next tick, which doubled the write latency."""
-    took_ms = []
-    for loop in LOOPS:
-        built = world(Timing(loop))
-        took_ms.append(0)
-        for pause_ms in range(0, 30, 3):  # vary the phase relative to the ticks
-            built.run(pause_ms)
-            took_ms[-1] += write_ms(built)
-    spins, sleeps = took_ms
-    assert spins < sleeps < spins + 10 * 9
-
-
 def test_followers_stagger_their_acks():
     """Regression: all nodes finished writing the entry together, and acked simultaneously."""
-    cluster = BenchCluster(5)
+    cluster = BenchCluster(5, mhz=None)
+    for node_id in cluster.world.nodes:
+        cluster.world.slow(node_id, 1)
     acks_us = []
     cluster.world.add_listener(
         lambda frame: frame[1] == ACK and acks_us.append(cluster.world.now_us)

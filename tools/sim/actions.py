@@ -75,7 +75,7 @@ class Proposal:
     index: int = 0
     term: int = 0
     output: int | None = None  # the state machine's, if the command was committed
-    took_ms: float | None = None  # with a Timing: from the app's call until its return
+    took_ms: float | None = None  # from the app's call until its return
 
 
 @dataclass(eq=False)
@@ -204,7 +204,7 @@ class Actions:
             return proposal
 
         def call(driver):
-            began_us = node.call_began_us
+            began_us = node.call_began_us if node.processor else proposal.at_us
 
             def resume():
                 proposal.took_ms = (node.time_us - began_us) / 1000
@@ -213,6 +213,8 @@ class Actions:
                 self.end_proposal(proposal, *result)
                 if node.processor:
                     node.processor.resume_app(resume)
+                else:
+                    resume()
 
             driver.replica.propose(command, answer)
 
