@@ -144,6 +144,8 @@ def _told(seed, nodes, seconds):
         "boot_spread_ms": BOOT_SPREAD_MS,
         **campaign.options_for_seed(seed, nodes),
     }
+    if world.timing is not None:
+        options["mhz"] = world.timing.mhz
     violation = campaign.catch_violation(world, lambda: world.run_until(seconds * 1000))
     if violation is not None:
         return _Failure(options, actions, False, violation)

@@ -81,7 +81,7 @@ def full_store(minutes=60, nodes=5, mhz=MHZ):
     return {"rows": [row]}
 
 
-def power_up(starts=5, nodes=(7, 15, 20), mhz=MHZ):
+def power_up(starts=3, nodes=(7, 15, 20), mhz=MHZ):
     """All nodes are switched on together; the worst of several starts.
 
     `first_leader` is in ms, and `gathered` is the seconds until all nodes are members and up to

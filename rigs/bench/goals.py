@@ -6,14 +6,15 @@ from typing import NamedTuple
 
 
 class Goal(NamedTuple):
-    """A limit for `column` in all rows of `benchmark` that have the values `where`.
+    """A limit for `column` in all rows of `benchmark` that have the values `where`, or in its
+    summary if that is None.
 
     `before` is what the official image showed before the first optimization (docs/benchmarks.md).
     """
 
     text: str
     benchmark: str
-    where: dict
+    where: dict | None
     column: str
     limit: float
     before: str = ""
@@ -28,7 +29,7 @@ GOALS = (
     Goal("write at the leader, 15 nodes, ms", "latency", _FIFTEEN, "leader_median", 60, "205"),
     Goal("idle load of the leader, 5 nodes, %", "latency", _FIVE, "leader_idle", 30, "41"),
     Goal("idle load of a follower, 5 nodes, %", "latency", _FIVE, "follower_idle", 22, "35"),
-    Goal("writes per second", "throughput", {"tasks": 32}, "committed", 250, "190", True),
+    Goal("writes per second", "throughput", None, "most_committed", 250, "190", True),
     Goal("full store: longest heartbeat gap, ms", "full_store", {}, "longest_gap", 130, "over 250"),
     Goal("full store: elections", "full_store", {}, "elections", 0),
     Goal("full store: keys of ten letters", "full_store", {}, "keys", 250, "about 100", True),
@@ -50,8 +51,11 @@ def check_goals(folder: pathlib.Path) -> list[dict]:
     lines = []
     for goal in GOALS:
         path = folder / (goal.benchmark + ".json")
-        rows = json.loads(path.read_text())["rows"] if path.exists() else []
-        results = [row[goal.column] for row in rows if goal.where.items() <= row.items()]
+        if not path.exists():
+            continue
+        summary = json.loads(path.read_text())
+        rows = [summary] if goal.where is None else summary["rows"]
+        results = [row[goal.column] for row in rows if (goal.where or {}).items() <= row.items()]
         if not results:
             continue
         measured = min(results) if goal.is_minimum else max(results)

@@ -51,6 +51,7 @@ def _watch(name, minutes):
     return {
         "layout": name,
         "loss": _HEAVY_LOSS if name == _LOSSY else _LOSS,
+        "minutes": minutes,
         "changes_an_hour": round(60 * (len(world.checks.leaders) - led) / minutes, 1),
         "acks_a_second": round(acks / 60 / minutes, 1),
     }

@@ -4,5 +4,6 @@ table.py      runs the workload, and writes tools/sim/costs.json
 workload.py   the simulated peers of the measured node, and what they make it do
 chip.py       the emulated chip: its clock, its radio, and the time of each kind of work
 counter.c     counts instructions and flash cache misses
+staleness.py  notices that the table no longer fits the firmware
 on_chip.py    runs on the official image: fake hardware, the firmware and an app
 """

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from statistics import fmean
 
 from raftnow.tools.sim import probes, timing
+from rigs.costs.staleness import python_calls
 from rigs.costs.workload import Everyday, Snapshots
 
 
@@ -25,7 +26,8 @@ def generate(mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print
     missing = sorted(set(probes.KINDS) - {name.split()[0] for name in samples})
     if missing:
         return {"ok": False, "missing": missing}
-    head = {"policy": workload.policy, "observed": {"mhz": mhz, **workload.observed}}
+    observed = {"mhz": mhz, **workload.observed, "python_calls": python_calls()}
+    head = {"policy": workload.policy, "observed": observed}
     work = ",\n".join(
         "  %s: %s" % (json.dumps(name), json.dumps(_points(samples[name])))
         for name in sorted(samples)

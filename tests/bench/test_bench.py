@@ -206,10 +206,8 @@ def test_reads_stay_within_the_airtime_limit():
 
 
 def test_results_are_compared_with_the_goals(tmp_path):
-    rows = [{"tasks": 1, "committed": 20}, {"tasks": 32, "committed": 250}]
-    (tmp_path / "throughput.json").write_text(json.dumps({"rows": rows}))
-    (tmp_path / "power_up.json").write_text(
-        json.dumps({"rows": [{"elections": n} for n in (0, 1)]})
-    )
+    (tmp_path / "throughput.json").write_text(json.dumps({"most_committed": 250}))
+    rows = [{"elections": 0}, {"elections": 1}]
+    (tmp_path / "power_up.json").write_text(json.dumps({"rows": rows}))
     assert [line["result"] for line in check_goals(tmp_path)] == ["reached", "MISSED"]
     assert check_goals(tmp_path / "nothing") == []

@@ -11,6 +11,7 @@ from raftnow.tools.sim.timing import SECTORS, TICK_US, Costs, Processor, Timing,
 from raftnow.tools.sim.world import World
 from rigs.bench import chip
 from rigs.bench.cluster import BenchCluster
+from rigs.costs.staleness import python_calls
 
 
 def world(**hardware):
@@ -34,6 +35,11 @@ def test_simulated_idle_load_is_that_of_the_emulated_chip():
     (row,) = chip.latency(16, (5,), observed["mhz"])["rows"]
     for role in ("leader", "follower"):
         assert row[role + "_idle"] == pytest.approx(observed[role + "_idle_percent"], rel=0.25)
+
+
+def test_cost_table_is_not_stale():
+    ratio = python_calls() / costs().observed["python_calls"]
+    assert 2 / 3 < ratio < 3 / 2, "the firmware has changed a lot: run 'make costs'"
 
 
 def test_every_kind_of_work_is_charged(monkeypatch):
@@ -65,13 +71,12 @@ def test_slower_processor_is_busier():
 
 def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
     node = world().nodes[1]
-    for sleep_ms in (10, 0):
-        monkeypatch.setattr(node.driver, "sleep_ms", lambda sleep_ms=sleep_ms: sleep_ms)
-        ends_us = [node.processor.wait(at_us, at_us + 500, False) - at_us for at_us in range(9999)]
-        if sleep_ms:
-            assert 10_000 <= min(ends_us) < 10_002 and 19_998 <= max(ends_us) < 10_000 + TICK_US
-        else:
-            assert set(ends_us) == {500} and node.processor.notices_us(123) == 123
+    monkeypatch.setattr(node.driver, "idle_ms", lambda: 12)
+    monkeypatch.setattr(node.driver, "sleep_ms", lambda: 10)
+    waits_us = [node.processor.wait(at_us, False) - at_us for at_us in range(TICK_US)]
+    assert (min(waits_us), max(waits_us)) == (10_000, 10_000 + TICK_US - 1)
+    monkeypatch.setattr(node.driver, "sleep_ms", lambda: 0)
+    assert node.processor.wait(5, False) == 12_005 and node.processor.notices_us(5) < 1005
 
 
 def test_sectors_are_erased_in_the_background_when_idle():

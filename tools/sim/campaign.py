@@ -13,6 +13,7 @@ from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults, settle
 from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.timing import MHZ, Timing
 from raftnow.tools.sim.workers import workers
 from raftnow.tools.sim.world import World
 
@@ -63,6 +64,8 @@ def prepare(
         new_world: A factory that takes the arguments of World.
     """
     options = options_for_seed(seed, nodes)
+    if new_world is World and (mhz := mhz_for_seed(seed, seconds, only)):
+        options["timing"] = Timing(mhz, has_partition=False)
     values = (seed, options["nodes"], seconds, only and " ONLY=" + only)
     world = new_world(
         seed,
@@ -99,6 +102,15 @@ def options_for_seed(seed: int, nodes: int = 0) -> dict:
         "settings": {} if is_long else _limits(seed, nodes),
         "joined": Random("%d/joined" % seed).random() < 0.8,
     }
+
+
+def mhz_for_seed(seed: int, seconds: float = FAULTS_S, only: str = "") -> int:
+    """Return the processor frequency of a run's nodes, or 0 if their work takes no time.
+
+    Half of the runs use the timing model: not those with an endurance phase, which would take too
+    long, and no shortened or restricted ones.
+    """
+    return 0 if only or seconds < FAULTS_S or seed % _SHORT_EVERY < 2 else MHZ
 
 
 def endurance_seconds(seed: int, seconds: float = FAULTS_S, only: str = "") -> float:

@@ -21,6 +21,7 @@ from raftnow.tools.sim.actions import Actions, Proposal
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.scenario_output import ScenarioOutput, SentFrame, check_kind
 from raftnow.tools.sim.scenario_parser import ALL, LAST, CommandError, find, form
+from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
 
 LIMIT_MS = 5000  # default timeout of `until`
@@ -173,13 +174,15 @@ class ScenarioRunner(ScenarioOutput):
     def nodes(self, count, words=()):
         """Create N nodes, which boot at the first command other than `flash`. They are members with
         empty logs; with `blank`, they are new nodes that have never booted. Further `name=value`
-        words set a node config option, or `seed`, `boot_spread_ms` (0: all boot at once) or
-        `drift_ppm` (0: no clock drift).
+        words set a node config option, or `seed`, `boot_spread_ms` (0: all boot at once),
+        `drift_ppm` (0: no clock drift) or `mhz` (work takes as long as on such an ESP32).
         """
         joined = "blank" not in words[:1]
         settings = dict(_setting(word) for word in words[0 if joined else 1 :])
         given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}
         given = {"seed": 1, "boot_spread_ms": 0, **given}
+        if "mhz" in settings:
+            given["timing"] = Timing(settings.pop("mhz"), has_partition=False)
         self.given = World(
             **given, nodes=count, settings=settings, joined=joined, watcher=self.events
         )

@@ -1,0 +1,28 @@
+"""A cheap estimate of the firmware's cost, which shows when the cost table is stale."""
+
+import sys
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.sim.world import World
+
+_BOARD_CODE = ("raftnow.raft.", "raftnow.firmware.")
+
+
+def python_calls() -> int:
+    """Return the number of calls to board code while a small cluster makes some writes."""
+    world = World(1, 3, boot_spread_ms=0)
+    world.run(1000)
+    calls = 0
+
+    def count(frame, event, _):
+        nonlocal calls
+        calls += event == "call" and frame.f_globals.get("__name__", "").startswith(_BOARD_CODE)
+
+    sys.setprofile(count)
+    try:
+        for number in range(10):
+            world.propose(1 + number % 3, set_command("lamp", number))
+            world.run(200)
+    finally:
+        sys.setprofile(None)
+    return calls
