@@ -36,8 +36,10 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     assert "failed" not in text
     first, second, radio = json.loads(text).values()
     for about in (first, second):
-        erased_us, _ = next(value for what, value in about.items() if "erasing" in what)
-        assert erased_us >= ERASE_US
+        assert float(about["erasing a flash sector"].split()[0]) >= ERASE_US / 1000
+        for work in ("step", "in Ack leader", "out AppendEntries leader", "command", "collect"):
+            figures = [value for what, value in about.items() if what.startswith(work)]
+            assert figures and all(value.endswith("ms in the model") for value in figures)
     (slow_ms, _), *_ = figures = [list(rate.values()) for rate in radio.values()]
     assert slow_ms >= 100 * airtime_us(100) // 1000
     assert all(received > 90 and not lost for _, (received, lost, _) in figures)

@@ -1,4 +1,4 @@
-"""The `raftnow measure` command: benchmarks a board.
+"""The `raftnow measure` command: benchmarks a board, and compares it with the timing model.
 
 The project has no physical boards. Users' measurements show where the simulator, the benchmarks and
 the virtual boards are inaccurate.
@@ -12,19 +12,16 @@ import time
 from raftnow.host_ui.client import files
 from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.sim import probes, timing
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
 FOLDER = "saved"  # the folder in which 'raftnow flash' saves files, too
 # {label: expression to evaluate in measure_on_board.py}
 FIGURES = {
-    "an idle iteration of the main loop, us": "median_us(driver.step)",
-    "encoding and authenticating a heartbeat, us": "median_us(driver.codec.encode, message, frame)",
-    "decoding a heartbeat, us": "decode_us()",
-    "a garbage collection, us": "median_us(gc.collect)",
-    "erasing a flash sector, and writing 256 bytes, us": "flash_us(256)",
     "heap in use, and free, bytes": "gc.mem_alloc(), gc.mem_free()",
     "memory left for Wi-Fi, bytes": "sum([r[1] for r in esp32.idf_heap_info(esp32.HEAP_DATA)])",
 }
+_RECORD_BYTES = 64  # about one log entry in the journal
 _FRAMES = 100
 _FRAME_BYTES = 100
 _RATES = ("1M", "2M", "5M", "11M", "6M", "12M", "24M", "54M")  # MicroPython's names
@@ -41,7 +38,40 @@ def measure_board(port):
     """
     with SerialBoard(port) as board:
         about = _prepare(board)
+        about |= _compare_work(board) | _compare_flash(board)
         return about | {what: _ask(board, call) for what, call in FIGURES.items()}
+
+
+def _compare_work(board: SerialBoard) -> dict:
+    board.run(pathlib.Path(probes.__file__).read_text())
+    answer = _ask(board, "mhz(), work_us(attach)")
+    if isinstance(answer, str):
+        return {"processor time": answer}
+    mhz, measured = answer
+    found = {"MHz": mhz}
+    for (kind, frame_type, is_leader, size), time_us in sorted(measured.items()):
+        if kind == "sync":
+            continue  # these nodes have no storage
+        instructions, misses, _ = timing.costs().counts(kind, frame_type, is_leader, size)
+        name = timing.cost_name(kind, frame_type, is_leader)
+        label = "%s (%s: %d)" % (name, probes.KINDS[kind][1], size) if size else name
+        found[label] = _side_by_side(time_us, timing.duration_us(instructions, misses, mhz))
+    return found
+
+
+def _compare_flash(board: SerialBoard) -> dict:
+    answer = _ask(board, "flash_us(%d)" % _RECORD_BYTES)
+    if isinstance(answer, str):
+        return {"flash": answer}
+    erase_us, write_us = answer
+    return {
+        "erasing a flash sector": _side_by_side(erase_us, timing.ERASE_US),
+        "writing a record to flash": _side_by_side(write_us, timing.program_us(_RECORD_BYTES)),
+    }
+
+
+def _side_by_side(measured_us: float, model_us: float) -> str:
+    return "%.2f ms measured, %.2f ms in the model" % (measured_us / 1000, model_us / 1000)
 
 
 def listen(sender, receiver):
@@ -54,6 +84,7 @@ def listen(sender, receiver):
     with SerialBoard(sender) as first, SerialBoard(receiver) as second:
         for board in (first, second):
             _prepare(board)
+            board.run("start_radio()")
         for rate in _RATES:
             _ask(second, "receive()")  # empties the buffer
             found["%d frames at %s" % (_FRAMES, rate)] = {
@@ -83,6 +114,6 @@ def _prepare(board):
 def _ask(board, call):
     """Evaluate the expression `call` on the board. If that fails, return the error message."""
     try:
-        return ast.literal_eval(board.run("print((%s))" % call))
+        return ast.literal_eval(board.run("print((%s))" % call).strip())
     except (BoardError, ValueError, SyntaxError) as error:
         return "failed: %s" % error

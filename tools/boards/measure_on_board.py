@@ -1,4 +1,4 @@
-"""The part of `raftnow measure` that runs on the board, as a node whose peers are absent.
+"""The part of `raftnow measure` that runs on the board, after tools/sim/probes.py.
 
 It persists nothing, and touches only one unused sector of the journal partition.
 """
@@ -8,23 +8,28 @@ import os
 import time
 
 import esp32
+import machine
 
-from raftnow.firmware.clock import MonotonicClock
 from raftnow.firmware.config import Config
 from raftnow.firmware.driver import Driver
+from raftnow.firmware.health.housekeeping import GARBAGE_MAX
+from raftnow.firmware.radio.airtime import FAST
 from raftnow.firmware.radio.espnow import BROADCAST, EspNowRadio, random_below
 from raftnow.firmware.storage import ring_storage
 from raftnow.firmware.storage.base import JournalStorage
 from raftnow.firmware.storage.journal import Journal
-from raftnow.raft.message import APPEND, Message
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import LEADER
 
-_TIMES = 31  # samples per median
+_TIMES = 15  # samples per median
 _ERASE = 6  # ioctl
 _MARK = b"raftnow measure"
 _RXBUF_BYTES = 16_384  # holds all frames of one `send`, so the receiver need not keep pace
 _QUEUE_MAX = 16  # frames in the transmit queue
 _STALLED_MS = 8000  # less than the host waits for an answer
-_OWN = {"id": 1, "cluster": "measure", "secret": "00" * 16, "voters": [1, 2, 3]}
+_OWN = {"cluster": "measure", "secret": "00" * 16, "voters": [1, 2]}
+_STEP_MS = 10  # of the clock that the two nodes share
+_ENTER, _LEAVE, _SWITCH = range(3)  # as in tools.sim.probes
 
 
 class _Forgetful(JournalStorage):
@@ -65,41 +70,113 @@ class _Identity:
         pass
 
 
-radio = EspNowRadio(1, _RXBUF_BYTES)
-driver = Driver(
-    Config(_OWN),
-    radio=radio,
-    journal=Journal(_Forgetful()),
-    state_machine=Config(_OWN).new_state_machine(),
-    identity=_Identity(),
-    files=None,  # it has no app
-    clock_ms=MonotonicClock().now_ms,
-    random_bytes=os.urandom,
-    random_below=random_below,
-    free_heap=gc.mem_free,
-    restart=None,  # and no patch to restart for
-)
-driver.start()
-message = Message()
-message.type = APPEND
-frame = bytearray(250)
-dropped = 0
+class _Loopback:
+    """A radio whose frames reach only `peer`, on the same board."""
+
+    rate, rssi = FAST, -50
+
+    def __init__(self):
+        self.frame = bytearray(250)
+        self.waiting = []
+        self.peer = self
+
+    def receive(self):
+        frame = self.waiting.pop(0) if self.waiting else b""
+        self.frame[: len(frame)] = frame
+        return len(frame)
+
+    def send(self, frame):
+        self.peer.waiting.append(bytes(frame))
+        return True
 
 
-def median_us(run, *arguments):
-    taken = []
-    for _ in range(_TIMES):
-        began_us = time.ticks_us()
-        run(*arguments)
-        taken.append(time.ticks_diff(time.ticks_us(), began_us))
-    return sorted(taken)[_TIMES // 2]
+class _Stopwatch:
+    """Times the work between the marks of tools.sim.probes, without the time that it takes itself.
+
+    Attributes:
+        samples: {(kind, frame type, is_leader, size): its latest times in us}.
+    """
+
+    def __init__(self, raft):
+        self.samples = {}
+        self._raft = raft
+        self._stack = [[None, 0]]  # of [key of `samples`, us so far]
+        self._since_us = time.ticks_us()
+
+    def mark(self, move, kind, frame_type, size):
+        stack = self._stack
+        stack[-1][1] += time.ticks_diff(time.ticks_us(), self._since_us)
+        key = kind and (kind, frame_type, self._raft.role == LEADER, size)
+        if move in (_LEAVE, _SWITCH):
+            finished, took_us = stack.pop()
+            if finished:
+                self.samples[finished] = self.samples.get(finished, [])[1 - _TIMES :] + [took_us]
+        if move in (_ENTER, _SWITCH):
+            stack.append([key, 0])
+        elif move != _LEAVE:
+            stack[-1][0] = key
+        self._since_us = time.ticks_us()
 
 
-def decode_us():
-    length = driver.codec.encode(message, frame)
-    if driver.codec.decode(frame, length, message) is not None:
-        raise ValueError("the codec dropped a frame that it encoded")
-    return median_us(driver.codec.decode, frame, length, message)
+def _new_driver(node_id, radio, clock_ms):
+    config = Config(dict(_OWN, id=node_id))
+    return Driver(
+        config,
+        radio=radio,
+        journal=Journal(_Forgetful()),
+        state_machine=config.new_state_machine(),
+        identity=_Identity(),
+        files=None,  # it has no app
+        clock_ms=clock_ms,
+        random_bytes=os.urandom,
+        random_below=random_below,
+        free_heap=lambda: 0,
+        restart=None,  # and no patch to restart for
+    )
+
+
+def work_us(attach):
+    """Run a leader and a follower in turns, with writes, and time each kind of their work.
+
+    Unlike repeated calls of one function, this leaves the flash cache as a running node finds it.
+
+    Returns:
+        {(kind, frame type, is_leader, size): its median time in us} for all frequent work.
+    """
+    gc.threshold(GARBAGE_MAX)
+    now_ms = 0
+    first, second = _Loopback(), _Loopback()
+    first.peer, second.peer = second, first
+    drivers = _new_driver(1, first, lambda: now_ms), _new_driver(2, second, lambda: now_ms)
+    stopwatches = [_Stopwatch(driver.raft) for driver in drivers]
+    for driver, stopwatch in zip(drivers, stopwatches):  # noqa: B905  MicroPython has no `strict`
+        attach(driver, stopwatch.mark)
+        driver.start()
+    for now_ms in range(0, 5000, _STEP_MS):
+        for driver in drivers:
+            driver.step()
+            if driver.raft.role == LEADER and now_ms % 200 == 0:
+                driver.replica.propose(set_command("lamp", now_ms), lambda *result: None)
+        if now_ms % 500 == 0:
+            print(end=" ")  # or the host would give up on a slow board
+    found = {("collect", 0, False, 0): _median([_time_us(gc.collect) for _ in range(_TIMES)])}
+    for stopwatch in stopwatches:
+        found.update({k: _median(us) for k, us in stopwatch.samples.items() if len(us) == _TIMES})
+    return found
+
+
+def mhz():
+    return machine.freq() // 1_000_000
+
+
+def _time_us(run, *arguments):
+    began_us = time.ticks_us()
+    run(*arguments)
+    return time.ticks_diff(time.ticks_us(), began_us)
+
+
+def _median(times_us):
+    return sorted(times_us)[len(times_us) // 2]
 
 
 def flash_us(size):
@@ -112,13 +189,17 @@ def flash_us(size):
     storage.find()
     sector = storage._take()
     storage._invalidate(sector)
-    began_us = time.ticks_us()
-    partition.ioctl(_ERASE, sector)
-    erased_us = time.ticks_us()
-    partition.writeblocks(sector, bytes(size), ring_storage.SECTOR // 2)
-    written_us = time.ticks_us()
+    erase_us = _time_us(partition.ioctl, _ERASE, sector)
+    # The first write after an erase is much slower than those that a node meets.
+    offsets = range(ring_storage.SECTOR // 2, ring_storage.SECTOR, 256)
+    write_us = _median([_time_us(partition.writeblocks, sector, bytes(size), at) for at in offsets])
     storage._erase(sector)
-    return time.ticks_diff(erased_us, began_us), time.ticks_diff(written_us, erased_us)
+    return erase_us, write_us
+
+
+def start_radio():
+    global radio, dropped
+    radio, dropped = EspNowRadio(1, _RXBUF_BYTES), 0
 
 
 def send(name, count, size):
