@@ -44,17 +44,21 @@ def _zeros_behind(value):
 
 
 # GCC's helpers for arithmetic that the CPU lacks: (argument and result types as struct format
-# characters, function). The ROM also has floating-point helpers; a script that needs one stops with
+# characters, function). The ROM has more floating-point helpers; a script that needs one stops with
 # an error.
 ARITHMETIC = {
     0x40000788: ("I>I", _swap_bytes),  # __bswapsi2
     0x4000079C: ("I>I", _zeros_before),  # __clzsi2
     0x400007A8: ("I>I", _zeros_behind),  # __ctzsi2
     0x400007B4: ("qq>q", _divide),  # __divdi3
+    0x400007C8: ("ff>I", operator.ne),  # __eqsf2
+    0x400007CC: ("f>d", float),  # __extendsfdf2
     0x40000888: ("I>I", int.bit_count),  # __popcountsi2
+    0x400008A4: ("d>f", float),  # __truncdfsf2
     0x400008AC: ("QQ>Q", operator.floordiv),  # __udivdi3
     0x400008BC: ("QQ>Q", operator.mod),  # __umoddi3
 }
 
 # {format character of a result: its C type}
 TYPES = {"I": ctypes.c_uint32, "q": ctypes.c_int64, "Q": ctypes.c_uint64}
+TYPES |= {"f": ctypes.c_float, "d": ctypes.c_double}

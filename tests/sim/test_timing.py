@@ -94,11 +94,13 @@ def test_followers_stagger_their_acks():
     """Regression: all nodes finished writing the entry together, and acked simultaneously."""
     cluster = BenchCluster(5, mhz=None)
     for node_id in cluster.world.nodes:
-        cluster.world.slow(node_id, 1)
+        cluster.world.slow(node_id, 3)
     acks_us = []
     cluster.world.add_listener(
         lambda frame: frame[1] == ACK and acks_us.append(cluster.world.now_us)
     )
     for _ in range(20):
+        acks_us.clear()
         cluster.write(cluster.world.leader())
-    assert min(b - a for a, b in itertools.pairwise(acks_us)) > 1000
+        assert min(b - a for a, b in itertools.pairwise(acks_us)) > 1000
+        cluster.world.run(20)
