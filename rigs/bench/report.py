@@ -71,7 +71,7 @@ def bench(names=(), folder=FOLDER, console=None, **options):
         numbers = BENCHMARKS[name](**{key: options[key] for key in options.keys() & parameters})
         folder.mkdir(parents=True, exist_ok=True)
         (folder / (name + ".json")).write_text(json.dumps({"name": name, **numbers}, indent=1))
-        console.print("[bold]%s[/]: %s" % (name, " ".join(BENCHMARKS[name].__doc__.split())))
+        console.print("[bold]%s[/]: %s" % (name, inspect.getdoc(BENCHMARKS[name])))
         console.print(_table(numbers["rows"]))
         result[name] = {key: value for key, value in numbers.items() if key != "rows"}
     lines = check_goals(folder)

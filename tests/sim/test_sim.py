@@ -169,12 +169,14 @@ def test_replay_attack_does_no_harm():
 
 
 @pytest.mark.parametrize("kind", [VOTE_REQUEST, DISCOVER])
-def test_replayed_requests_do_not_starve_writes(kind):
-    """An attacker replays 250 frames per second from a leadership transfer or a channel scan.
+@pytest.mark.parametrize("mhz, apart_ms", [(None, 4), (240, 20)])
+def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
+    """An attacker replays frames from a leadership transfer or a channel scan.
 
-    Regression: this used to block a third or more of all writes.
+    Regression: this used to block a third or more of all writes. A chip gets only 50 frames per
+    second, because just checking 250 takes all its time (docs/benchmarks.md).
     """
-    cluster, recorded = BenchCluster(5, seed=3), []
+    cluster, recorded = BenchCluster(5, seed=3, mhz=mhz), []
     world = cluster.world
     world.add_listener(lambda frame: recorded.append(frame) if frame[1] == kind else None)
     cluster.warm_up()
@@ -187,7 +189,7 @@ def test_replayed_requests_do_not_starve_writes(kind):
         world.send_from_outside(recorded[-1 - number % min(8, len(recorded))])
         if number % 5 == 0:
             proposal.append(world.propose(1 + number % 5, set_command(0, number)))
-        world.run(4)
+        world.run(apart_ms)
     world.run(300)
     assert sum(one.code == COMMITTED for one in proposal) >= 95
 
