@@ -36,7 +36,7 @@ def test_the_generated_parts_are_up_to_date(path):
 
 
 def test_document_without_a_generated_section_is_rejected():
-    with pytest.raises(ValueError, match="inside.md has no part 'chip'"):
+    with pytest.raises(ValueError, match="benchmarks.md has no part 'costs'"):
         tables.rewritten(tables.BENCHMARKS, "")
 
 

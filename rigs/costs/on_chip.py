@@ -225,7 +225,7 @@ def attach(driver):
             trap(_ANSWERED)
             answer(*result)
 
-        propose(command, noted, fence)
+        return propose(command, noted, fence)
 
     driver.replica.propose = propose_and_note
 

@@ -10,13 +10,17 @@ from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
 
 
+def is_busy(world):
+    return world.nodes[world.leader()].busy_until_us > world.now_us
+
+
 def led_by(leader, nodes, **options):
     """Return a fully connected World in which all nodes follow `leader`."""
     world = World(1, nodes, **options)
     assert world.run_until_true(lambda: all_follow(world), 5000)
     world.run(300)
     if world.leader() != leader:
-        assert world.transfer(leader)
+        assert world.run_until_true(lambda: not is_busy(world), 1000) and world.transfer(leader)
     world.run(500)
     assert world.leader() == leader
     return world

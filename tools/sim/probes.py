@@ -62,8 +62,9 @@ def attach(driver, mark) -> None:
 
     def marked_propose(command, answer, fence=b""):
         mark(ENTER, "propose", 0, 0)
-        propose(command, answer, fence)
+        pending = propose(command, answer, fence)
         mark(LEAVE, None, 0, 0)
+        return pending
 
     def marked_entry(index, log_entry, applied_index=0):
         mark(ENTER, "entry", 0, len(log_entry[2]))
