@@ -7,7 +7,7 @@ them, and `firmware.admin_names` describes them.
 from raftnow.raft.message import const
 
 # The parts of a node's state that a POLL can request.
-STORE = const(0)  # the state machine's snapshot
+STORE = const(0)  # a range of keys (firmware.store.pages)
 MEMBERS = const(1)
 COUNTS = const(2)  # firmware.health.counts
 NEIGHBOURS = const(3)  # firmware.radio.neighbours

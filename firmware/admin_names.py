@@ -31,7 +31,7 @@ ADMIN_ARGUMENTS = {
 }
 
 PART_TEXTS = {
-    admin.STORE: "snapshot of the state machine",
+    admin.STORE: "a range of keys of the store",
     admin.MEMBERS: "configuration",
     admin.COUNTS: "frame counters",
     admin.NEIGHBOURS: "link quality to each neighbour",

@@ -2,6 +2,7 @@
 
 from raftnow.firmware import admin
 from raftnow.firmware.health import counts
+from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft import membership
 from raftnow.raft import message as codes
@@ -117,20 +118,21 @@ class Requests:
         if part == admin.APP_CHUNKS:
             self._apps.deployment().on_poll(message)
             return
+        query = bytes(message.data)
         if message.level == codes.STALE:
-            self._send_status(dst, request, part, offset, now_ms)
+            self._send_status(dst, request, part, offset, query, now_ms)
             return
         requester = (dst, message.incarnation, message.epoch, request)
 
         def done(code):
             if code == codes.COMMITTED:
-                self._send_status(dst, request, part, offset, replica.raft.now_ms)
+                self._send_status(dst, request, part, offset, query, replica.raft.now_ms)
             else:
                 replica.proposals.send_result(requester, code)
 
         replica.reads.begin(done, message.level, requester)
 
-    def _send_status(self, dst, request, part, offset, now_ms):
+    def _send_status(self, dst, request, part, offset, query, now_ms):
         if part == admin.MEMBERS:
             data = self._replica.raft.configuration.encode()
         elif part == admin.WEAR:
@@ -148,8 +150,13 @@ class Requests:
             from raftnow.firmware.apps import patches
 
             data = patches.status()
-        elif isinstance(self._replica.state_machine, KeyValueStore):
-            data = self._replica.state_machine.buffer  # no store-sized copy for each chunk
+        elif part == admin.STORE and isinstance(self._replica.state_machine, KeyValueStore):
+            reply = pages.reply(self._replica.state_machine, query)
+            data, offset = b"".join(reply), 0
+            for page in reply:
+                self._status.send(dst, request, part, data, offset, now_ms, len(page))
+                offset += len(page)
+            return
         else:
-            data = self._replica.state_machine.snapshot()
+            data = b""
         self._status.send(dst, request, part, data, offset, now_ms)

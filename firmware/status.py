@@ -36,7 +36,14 @@ class Status:
         self.send(EVERYONE, 0, part, data, 0, now_ms)
 
     def send(
-        self, dst: int, request: int, part: int, data: bytes, offset: int, now_ms: int
+        self,
+        dst: int,
+        request: int,
+        part: int,
+        data: bytes,
+        offset: int,
+        now_ms: int,
+        size: int = STATUS_DATA_MAX,
     ) -> None:
         """Send a Status frame. Call this only within a driver step.
 
@@ -44,7 +51,7 @@ class Status:
             dst: The receiver's id, or EVERYONE.
             request: The request number of the Poll that this answers, or 0 if unsolicited.
             part: What `data` is: one of the parts in firmware.admin.
-            data: The complete part. The frame carries as much as fits, starting at byte `offset`.
+            data: The complete part. The frame carries at most `size` bytes, starting at `offset`.
         """
         raft = self._replica.raft
         status = raft.outbox.add(STATUS, dst, raft.term)
@@ -63,4 +70,4 @@ class Status:
         status.part = part
         status.total = len(data)
         status.offset = min(offset, len(data))
-        status.data = data[status.offset : status.offset + STATUS_DATA_MAX]
+        status.data = data[status.offset : status.offset + size]

@@ -220,6 +220,22 @@ class KeyValueStore:
         key = self.buffer[at + 1 : at + 1 + self.buffer[at]]
         return str(key, "utf-8") if key < first + RESERVED else None
 
+    def records(self, first: bytes, end: bytes, size: int) -> tuple[bytes, bytes]:
+        """Copy the records of the encoded keys from `first` to before `end`, up to `size` bytes.
+
+        Returns:
+            The records, and the key to continue with, which is `end` if none was left out.
+        """
+        buffer, offsets = self.buffer, self._offsets
+        position, stop = self._find(first), self._find(end)
+        begin = offsets[position]
+        while position < stop and offsets[position + 1] - begin <= size:
+            position += 1
+        at = offsets[position]
+        if position < stop:
+            end = bytes(buffer[at + 1 : at + 1 + buffer[at]])
+        return bytes(buffer[begin:at]), end
+
     @property
     def revision(self) -> int:
         """A number that grows whenever a key changes. It is local to this node and this boot."""

@@ -12,6 +12,7 @@ another client with the same one.
 requests.py   the state of one command or read
 commands.py   retransmits writes and admin requests until their result is known
 reads.py      reads from nodes, and schedules background polls
+mirror.py     a copy of a node's keys, which a read brings up to date
 """
 
 from collections.abc import Callable, Sequence
@@ -23,9 +24,11 @@ from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.firmware.radio.relay import COPY
+from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
+from raftnow.host_ui.client.mirror import KeyRange
 from raftnow.host_ui.client.reads import REACHABLE_MS, ClientReads
 from raftnow.host_ui.client.requests import Command, Reading, check_node
 from raftnow.host_ui.client.store_text import CHANGES, Key, Value, command_text
@@ -67,7 +70,7 @@ class ReceivedFrame:
         reason: Why it was dropped: one of wire.DROP_REASONS, "replay" or "unverified"
             (firmware.membership.peers).
         ours: True if this client sent it.
-        store: The snapshot data whose last chunk this frame carried, otherwise None.
+        store: The snapshot data of the sender's store if this frame completed it, otherwise None.
         is_copy: True if a relay node sent it. `rssi` and `mac` are then those of that node.
     """
 
@@ -302,7 +305,14 @@ class Client:
         data = faults.body(amount, lasts_s, members)
         return self._start(node, now_ms, words or FAULT_TEXTS[what], operation=what, fault=data)
 
-    def read(self, node: int, now_ms: int, level: int = LINEARIZABLE, part: int = STORE) -> Reading:
+    def read(
+        self,
+        node: int,
+        now_ms: int,
+        level: int = LINEARIZABLE,
+        part: int = STORE,
+        keys: KeyRange = ALL_KEYS,
+    ) -> Reading:
         """Start a read.
 
         Args:
@@ -311,6 +321,7 @@ class Client:
             level: The consistency level: STALE, LINEARIZABLE or LEASE.
             part: What to read: STORE, MEMBERS, or the node's own COUNTS, NEIGHBOURS, WEAR or
                 APP_STATUS.
+            keys: Which keys of the STORE to read (mirror.key_range).
 
         Returns:
             The Reading that tracks the read.
@@ -318,7 +329,7 @@ class Client:
         Raises:
             ValueError: If the node id is invalid.
         """
-        return self._reads.start(node, now_ms, level, part)
+        return self._reads.start(node, now_ms, level, part, keys)
 
     def _start(self, node, now_ms, words, **fields):
         if node is not None:

@@ -1,7 +1,7 @@
 """Reads from nodes: explicit reads for a caller, and background polls of each node's state.
 
 Polls and their responses are limited to a small share of the airtime. A node whose store has
-changed is polled first; the others are polled round-robin.
+changed is polled first, for the changes only; the others are polled round-robin.
 """
 
 from collections.abc import Callable
@@ -21,8 +21,10 @@ from raftnow.firmware.gateway.gateway import read_status
 from raftnow.firmware.health import counts
 from raftnow.firmware.radio import neighbours
 from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.apps import AppStatus
-from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Reading, check_node
+from raftnow.host_ui.client.mirror import KeyRange, Mirror
+from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Chunks, Reading, check_node
 from raftnow.host_ui.client.store_text import contents, store_of
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
@@ -30,6 +32,7 @@ from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
+PROMPT_COPIES = 4  # later copies of a poll wait twice as long, so that a slow node can catch up
 CHUNK_MS = 150  # a node responds to a request for the next chunk within this time
 EVERY_MS = 2000  # poll interval per node: acks do not carry role, vote and uptime
 AGAIN_MS = 300  # minimum poll interval for a node whose store has changed
@@ -58,6 +61,7 @@ class KnownNode:
     reported: tuple | None = None  # (applied index, digest or None) that the node last reported
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})
+    mirror: Mirror | None = None  # of `store`; the next read of all keys continues from it
     answer_length: int = FRAME_MAX
     poll: Reading | None = None  # the most recent poll
     polled_ms: int = -EVERY_MS
@@ -76,7 +80,7 @@ class KnownNode:
         """
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.last_seen_ms < REACHABLE_MS:
-            is_begun = self.poll is not None and not self.poll.finished and self.poll.chunks.moment
+            is_begun = self.poll is not None and not self.poll.finished and self.poll.boot
             if is_begun and waited_ms >= CHUNK_MS:
                 return 0
             if self._has_news() and waited_ms >= AGAIN_MS:
@@ -116,37 +120,72 @@ class ClientReads:
         seen.last_seen_ms = now_ms
         return seen
 
-    def start(self, node: int, now_ms: int, level: int, part: int, is_poll=False) -> Reading:
+    def start(
+        self,
+        node: int,
+        now_ms: int,
+        level: int,
+        part: int,
+        keys: KeyRange = ALL_KEYS,
+        is_poll: bool = False,
+    ) -> Reading:
         """Start a read from `node`, and return its Reading. Raises ValueError for an invalid id."""
         check_node(node)
         reading = Reading(self._new_request(), node, now_ms, level, part, is_poll)
+        reading.advanced_ms = now_ms
+        if part == STORE:
+            known = self.nodes[node].mirror if node in self.nodes and keys == ALL_KEYS else None
+            reading.mirror = known.copy() if known else Mirror(keys)
         self._pending[reading.request] = reading
         self._ask(reading, now_ms)
         return reading
 
+    def cancel(self, reading: Reading) -> None:
+        """Send no more polls for `reading`, and ignore their responses."""
+        self._pending.pop(reading.request, None)
+
     def _ask(self, reading, now_ms):
-        """Request the first missing chunk."""
+        """Request what is missing."""
         message = Message()
+        if reading.part == STORE:
+            if reading.chunks.moment:
+                # The query has changed, so late pages of the previous reply must not match.
+                self.cancel(reading)
+                reading.request, reading.chunks = self._new_request(), Chunks()
+                self._pending[reading.request] = reading
+            message.data = reading.mirror.query()
+            is_begun = reading.boot is not None
+        else:
+            message.offset = len(reading.chunks.data)
+            is_begun = message.offset > 0
         message.type = POLL
         message.dst = reading.node
         message.request = reading.request
         message.part = reading.part
-        message.offset = len(reading.chunks.data)
-        # Only the first chunk needs the consistency level; the rest must match its applied index.
-        message.level = STALE if message.offset else reading.level
+        # Only the first response needs the consistency level: later ones are at least as recent.
+        message.level = STALE if is_begun else reading.level
         length = self._send(message, now_ms)
-        reading.due_ms = now_ms + RESEND_MS
+        reading.copies += 1
+        reading.due_ms = now_ms + RESEND_MS * (1 if reading.copies < PROMPT_COPIES else 2)
         if reading.is_poll:
             seen = self.nodes[reading.node]
             seen.polled_ms = now_ms
-            cost_us = airtime_us(length, FAR) + airtime_us(seen.answer_length, FAR)
-            self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_us / 1000 / AIRTIME_SHARE
+            self._charge(length, now_ms)
+            self._charge(seen.answer_length, now_ms)
+
+    def _charge(self, length, now_ms):
+        """Postpone the next background poll, to pay for a frame of `length` bytes."""
+        cost_ms = airtime_us(length, FAR) / 1000
+        self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_ms / AIRTIME_SHARE
 
     def tick(self, now_ms: int, timeout_ms: int) -> None:
-        """Retransmit explicit reads, and time out all reads after `timeout_ms`."""
+        """Retransmit explicit reads, and end all reads that have not advanced for `timeout_ms`."""
         for reading in list(self._pending.values()):
-            if now_ms - reading.started_ms >= timeout_ms:
+            if now_ms - reading.advanced_ms >= timeout_ms:
                 reading.reason = "no answer from node %d, nothing was read" % reading.node
+                if reading.boot and reading.copies < PROMPT_COPIES:
+                    text = "the store changes faster than node %d can send it: try again later"
+                    reading.reason = text % reading.node
                 self._end(reading, STATE_REJECTED, now_ms)
             elif now_ms >= reading.due_ms and not reading.is_poll:
                 self._ask(reading, now_ms)
@@ -172,12 +211,12 @@ class ClientReads:
             part = TURNS[seen.turns % len(TURNS)]
             seen.turns += 1
         if seen.poll is not None:
-            self._pending.pop(seen.poll.request, None)
+            self.cancel(seen.poll)
         seen.poll = self.start(node, now_ms, STALE, part, is_poll=True)
 
     def again(self, node: int, now_ms: int) -> None:
         """Retransmit the reads from `node`, which ignored them before the handshake."""
-        for reading in self._pending.values():
+        for reading in list(self._pending.values()):
             if reading.node == node:
                 self._ask(reading, now_ms)
 
@@ -196,36 +235,80 @@ class ClientReads:
         A STATUS that matches no pending read is ignored, because it may be a replay.
 
         Returns:
-            The store's snapshot data if this chunk completed it, otherwise None.
+            The snapshot data of the whole store if this page completed it, otherwise None.
         """
         reading = self._pending.get(message.request)
         if reading is None or message.src != reading.node:
             return None
         seen = self.nodes[reading.node]
-        seen.answer_length = length
+        if not message.offset:
+            seen.answer_length = length
+        elif reading.is_poll and reading.part == STORE:
+            self._charge(length, now_ms)  # the poll has paid only for the first page
         # This response is newer than the last ack.
-        seen.reported = moment = message.applied_index, message.digest
+        seen.reported = message.applied_index, message.digest
+        try:
+            if reading.part == STORE:
+                return self._on_page(reading, message, now_ms)
+            self._on_chunk(reading, message, now_ms)
+        except ValueError:
+            pass  # malformed: `tick` repeats the request
+        return None
+
+    def _on_chunk(self, reading, message, now_ms):
         if message.offset != len(reading.chunks.data):
-            return None
+            return
         whole = reading.chunks.take(message)
         if whole is None:
+            reading.boot, reading.copies = (message.incarnation, message.epoch), 0
+            self._ask(reading, now_ms)
+        else:
+            self._finish(reading, _READ[reading.part](whole), message, now_ms)
+
+    def _on_page(self, reading, message, now_ms):
+        mirror, reply = reading.mirror, reading.chunks
+        boot, moment = (message.incarnation, message.epoch), (message.applied_index, message.digest)
+        if mirror.boot not in (None, boot):
+            self._start_over(reading, moment)
             self._ask(reading, now_ms)
             return None
-        try:
-            if reading.part != STORE:
-                reading.values = _READ[reading.part](whole)
-            else:
-                store = store_of(whole)
-                if store.digest() != message.digest:
-                    return None  # corrupt: `tick` repeats the request
-                reading.values = contents(store)
-                seen.known, seen.store = moment, (message.applied_index, reading.values)
-        except ValueError:
+        # A retransmitted query may have two replies, whose pages must not be mixed.
+        if message.offset == len(reply.data) and reply.moment in (None, moment):
+            is_complete = mirror.take(bytes(message.data))
+            reply.data += message.data
+            reply.moment, reading.copies = moment, 0
+            mirror.boot = reading.boot = boot
+            if mirror.cursor > reading.farthest:
+                reading.farthest, reading.advanced_ms = mirror.cursor, now_ms
+            if is_complete:
+                return self._on_complete(reading, message, now_ms)
+        if reply.moment and message.offset + len(message.data) == message.total:
+            self._ask(reading, now_ms)
+        return None
+
+    def _on_complete(self, reading, message, now_ms):
+        snapshot, moment = reading.mirror.snapshot(), (message.applied_index, message.digest)
+        store, is_whole = store_of(snapshot), reading.mirror.keys == ALL_KEYS
+        if is_whole and store.digest() != message.digest:
+            self._start_over(reading, moment)  # corrupt: `tick` repeats the request
             return None
-        reading.applied_index = message.applied_index
-        reading.boot = (message.incarnation, message.epoch)
+        self._finish(reading, contents(store), message, now_ms)
+        if not is_whole:
+            return None
+        seen = self.nodes[reading.node]
+        seen.known, seen.store = moment, (message.applied_index, reading.values)
+        seen.mirror = reading.mirror
+        return snapshot
+
+    def _start_over(self, reading, moment):
+        """Discard what was read. The next poll has a new number, and the read's level again."""
+        reading.mirror, reading.boot = Mirror(reading.mirror.keys), None
+        reading.chunks.moment = moment
+
+    def _finish(self, reading, values, message, now_ms):
+        reading.values, reading.applied_index = values, message.applied_index
+        reading.boot = message.incarnation, message.epoch
         self._end(reading, DONE, now_ms)
-        return whole if reading.part == STORE else None
 
     def _end(self, reading, state, now_ms):
         reading.state = state

@@ -5,6 +5,7 @@ from typing import TypeVar
 
 from raftnow.firmware.admin import NOT_NOW, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
+from raftnow.host_ui.client.mirror import Mirror
 from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
 
 SENT = "sent"
@@ -98,14 +99,14 @@ class Command:
 
 @dataclass(slots=True)
 class Chunks:
-    """Reassembly of snapshot data from chunks, which must all belong to the same snapshot."""
+    """Reassembly of a part from chunks, which must all be from the same applied index."""
 
     data: bytearray = field(default_factory=bytearray)
     # (applied index, digest, total); None if no transfer is in progress.
     moment: tuple | None = None
 
     def take(self, message) -> bytes | None:
-        """Add the chunk in a STATUS `message`. Return the snapshot data once it is complete."""
+        """Add the chunk in a STATUS `message`. Return the part once it is complete."""
         moment = (message.applied_index, message.digest, message.total)
         if message.offset == 0 or moment != self.moment:
             self.data.clear()
@@ -124,7 +125,8 @@ class Chunks:
 class Reading:
     """One read, updated in place until it has `finished`.
 
-    Its `values` are the node's state at some point after `started_ms`.
+    Its `values` are the node's state at some point after `started_ms`. A read of the store gets a
+    new `request` number whenever its query changes.
     """
 
     request: int
@@ -140,7 +142,11 @@ class Reading:
     elapsed_ms: int = 0
     reason: str = ""
     due_ms: int = 0
-    chunks: Chunks = field(default_factory=Chunks)
+    copies: int = 0  # transmissions of the current query
+    advanced_ms: int = 0  # when it started, or last received a key beyond `farthest`
+    farthest: bytes = b""
+    chunks: Chunks = field(default_factory=Chunks)  # of the store: the pages of the current reply
+    mirror: Mirror = field(default_factory=Mirror)  # of the store
 
     @property
     def finished(self) -> bool:

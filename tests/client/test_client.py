@@ -8,6 +8,7 @@ from raftnow.collector import protocol
 from raftnow.firmware.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.membership.peers import echo, find_echo
 from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import Client
@@ -36,7 +37,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.names import LAST_CLIENT_ID
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
-from raftnow.raft.wire import FRAME_MAX, STATUS_DATA_MAX, TAG_SIZE, VERSION, Codec
+from raftnow.raft.wire import FRAME_MAX, TAG_SIZE, VERSION, Codec
 from tests.portable.network import holding, make_message
 
 NAME = "test"
@@ -73,20 +74,12 @@ class FakeNode:
         )
         return self.says(HELLO, client.id, data=echo(received, asks), **fields)
 
-    def status(self, to, request, values, offset=0, size=None, **fields):
+    def status(self, to, request, values, **fields):
+        """Return the response to a first poll, for a store whose `values` fit into one page."""
         store = holding(values)
-        snapshot_data = store.snapshot()
+        (page,) = pages.reply(store, b"")
         given = {"applied_index": 7, "digest": store.digest(), **fields}
-        end = len(snapshot_data) if size is None else offset + size
-        return self.says(
-            STATUS,
-            to,
-            request=request,
-            total=len(snapshot_data),
-            offset=offset,
-            data=snapshot_data[offset:end],
-            **given,
-        )
+        return self.says(STATUS, to, request=request, total=len(page), data=page, **given)
 
 
 def welcome(client, ticks_ms=1):
@@ -445,31 +438,11 @@ def test_polls_use_only_their_share_of_the_airtime():
                 client.datagram(node.says(ACK, 1, applied_index=now_ms, digest=1), now_ms)
         poll = poll_in(client, now_ms)
         if poll is not None:
-            values = [1000] * 22
+            values = [1000] * 20
             status = nodes[poll.dst - 1].status(client.id, poll.request, values)
             client.datagram(status, now_ms + 3)
             used_us += airtime_us(34, FAR) + airtime_us(len(status) - 20, FAR)
     assert 0.7 * 0.02 < used_us / 20e6 <= 0.02
-
-
-def test_frequently_changing_store_is_still_read_completely():
-    client, nodes = make_client(), [FakeNode(node_id) for node_id in range(1, 6)]
-    whole = 0
-    for now_ms in range(0, 30000, 5):
-        index = 1 + now_ms // 200  # a write every 200 ms, to a store of three chunks
-        values = {key: "%040d" % index for key in range(10)}
-        if now_ms % 50 == 0:
-            digest = holding(values).digest()
-            for node in nodes:
-                client.datagram(node.says(ACK, 1, applied_index=index, digest=digest), now_ms)
-        poll = poll_in(client, now_ms)
-        while poll is not None:
-            fields = poll.request, values, poll.offset, STATUS_DATA_MAX
-            answer = nodes[poll.dst - 1].status(client.id, *fields, applied_index=index)
-            client.datagram(answer, now_ms)
-            poll = next((m for m in sent(client) if m.type == POLL), None)
-        whole += sum(frame.store is not None for frame in client.received())
-    assert whole > 40
 
 
 def test_no_polls_without_a_collector():
@@ -501,11 +474,11 @@ def test_node_with_a_changed_store_is_polled_first():
     assert (poll.dst, poll.part) == (2, STORE)
 
 
-def answer(client, node, values, offset=0, size=None, **fields):
-    """Read from `node`, which responds with a chunk of `values`."""
+def answer(client, node, values, **fields):
+    """Read from `node`, which responds with `values`."""
     client.read(node.codec.src, 0, STALE)
     poll = sent(client)[-1]
-    client.datagram(node.status(client.id, poll.request, values, offset, size, **fields), 0)
+    client.datagram(node.status(client.id, poll.request, values, **fields), 0)
 
 
 def test_replayed_frames_do_not_look_like_a_live_cluster():
@@ -563,36 +536,6 @@ def test_node_restart_discards_its_cached_store():
     node.codec.epoch = 2
     client.datagram(node.says(ACK, 1, applied_index=1), 10)
     assert client.stores() == {}
-
-
-def test_store_is_reassembled_from_chunks():
-    client, node = make_client(), FakeNode(3)
-    values = [1000 + i for i in range(50)]
-    client.datagram(node.says(ACK, 1, applied_index=1), 0)
-    now_ms, offsets = 0, []
-    while not client.stores() and now_ms < 3000:
-        now_ms += 10
-        poll = poll_in(client, now_ms)
-        if poll is not None:
-            offsets.append(poll.offset)
-            chunk = node.status(client.id, poll.request, values, poll.offset, 150)
-            client.datagram(chunk, now_ms)
-    assert offsets == [0, 150, 300]
-    assert client.stores() == {3: (7, dict(holding(values).items()))}
-    snapshots = [h.store for h in client.received() if h.store]
-    assert snapshots == [holding(values).snapshot()]
-
-
-def test_chunks_of_two_applied_indexes_are_never_joined():
-    client, node = make_client(), FakeNode(3)
-    old, new = [1000] * 25, [2000] * 25
-    request = client.read(3, 0, STALE).request
-    client.datagram(node.status(client.id, request, old, 0, 120), 0)
-    client.datagram(node.status(client.id, request, new, 120, 120, applied_index=8), 0)
-    assert client.stores() == {}
-    for offset in (0, 120):
-        client.datagram(node.status(client.id, request, new, offset, 120, applied_index=8), 0)
-    assert client.stores() == {3: (8, dict(holding(new).items()))}
 
 
 def test_a_store_with_a_wrong_digest_is_rejected():

@@ -17,7 +17,7 @@ from raftnow.host_ui.client.store_text import change_text, to_json
 from raftnow.tools.boards import BoardError
 
 READ_S = 10
-READS = 3  # attempts; a read fails if the store changes while it is in progress
+READS = 3  # attempts; a read fails if its node does
 WRITE_S = 10
 ROUNDS = 5
 
@@ -83,7 +83,7 @@ def read(link):
         reading = link.read(link.wait_leader(READ_S), READ_S)
         if reading.values is not None:
             return reading.applied_index, reading.values
-    text = "the store could not be read (%s): try again when it changes less often"
+    text = "the store could not be read: %s"
     raise BoardError(text % reading.reason)
 
 

@@ -1,0 +1,71 @@
+"""How a node sends a range of keys to a client, while the store changes.
+
+The client sends a query, and the node replies with a few pages. The node keeps no state, and copies
+only what it sends. docs/protocol.md, "Reading the store", has the formats.
+
+Invariant: the client's copy of each key from `first` up to `cursor` is right, unless that key has
+changed after `revision`. Pages raise `revision` to the store's, and then `cursor` to `end`. The
+copy is then the state of the range at one moment.
+"""
+
+from struct import pack, unpack_from
+
+from raftnow.firmware.store.encoding import ABSENT
+from raftnow.raft.message import const
+from raftnow.raft.wire import STATUS_DATA_MAX
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.store.kvstore import KeyValueStore
+
+PAGES_MAX = const(4)  # per reply; with fewer, three busy keys with long values would fill each one
+PAGE_HEAD = "<IB"  # revision, flags
+PAGE_HEAD_SIZE = const(5)
+RESTART = const(1)  # flag: discard the copy before applying this page
+COMPLETE = const(2)  # flag: with this page, the copy is the range at the reported applied index
+ALL_KEYS = (b"", b"\xff")  # (first, end), including the reserved keys
+
+_QUERY_HEAD = "<IBB"  # revision, length of `first`, length of `end`
+_QUERY_HEAD_SIZE = const(6)
+
+
+def encode_query(revision: int, first: bytes, end: bytes, cursor: bytes) -> bytes:
+    """Encode the query of a client that wants the encoded keys from `first` to before `end`."""
+    return pack(_QUERY_HEAD, revision, len(first), len(end)) + first + end + cursor
+
+
+def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
+    """Return the pages that answer `query`. One that is too short asks for all keys."""
+    if len(query) < _QUERY_HEAD_SIZE:
+        query = encode_query(0, ALL_KEYS[0], ALL_KEYS[1], b"")
+    revision, first_size, end_size = unpack_from(_QUERY_HEAD, query)
+    at = _QUERY_HEAD_SIZE + first_size
+    first, end, cursor = (
+        query[_QUERY_HEAD_SIZE:at],
+        query[at : at + end_size],
+        query[at + end_size :],
+    )
+    changes, flags = store.change_log.since(revision), 0
+    if changes is None:
+        changes, flags, cursor = [], RESTART, first
+    changes = [change for change in changes if first <= change[1] < cursor]
+    pages: list[bytes] = []
+    while len(pages) < PAGES_MAX and not flags & COMPLETE:
+        records, free = b"", STATUS_DATA_MAX - PAGE_HEAD_SIZE
+        while changes:
+            changed_at, key = changes[0]
+            record = store.records(key, key + b"\0", STATUS_DATA_MAX)[0]
+            record = record or pack("B", len(key)) + key + ABSENT
+            if len(record) > free:
+                break
+            records, free, revision = records + record, free - len(record), changed_at
+            changes.pop(0)
+        if not changes:
+            revision = store.revision
+            more, cursor = store.records(cursor, end, free)
+            records += more
+            if cursor == end:
+                flags |= COMPLETE
+        pages.append(pack(PAGE_HEAD, revision, flags) + records)
+        flags &= ~RESTART
+    return pages

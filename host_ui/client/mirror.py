@@ -1,0 +1,79 @@
+"""A client's copy of a range of one node's keys. firmware/store/pages.py is the node's side."""
+
+import copy
+from struct import unpack_from
+
+from raftnow.firmware.store import pages
+from raftnow.firmware.store.encoding import (
+    ABSENT,
+    RESERVED,
+    encode_key,
+    encode_prefix,
+    key_end,
+    value_end,
+)
+
+KeyRange = tuple[bytes, bytes]  # encoded: the first key, and the first key after the range
+
+
+def key_range(key: str | None, prefix: str = "") -> KeyRange:
+    """Return the range of one `key`, or if that is None, of the keys that begin with `prefix`."""
+    if key is not None:
+        return encode_key(key), encode_key(key) + b"\0"
+    first = encode_prefix(prefix)
+    return (first, first + RESERVED) if first else pages.ALL_KEYS
+
+
+class Mirror:
+    """The records of the range `keys`, as far as they have been received.
+
+    Attributes:
+        boot: The node's (incarnation, epoch). Its revisions mean nothing in another boot.
+        cursor: The keys before this one have been received.
+    """
+
+    def __init__(self, keys: KeyRange = pages.ALL_KEYS, boot: tuple | None = None) -> None:
+        self.keys = keys
+        self.boot = boot
+        self.cursor = keys[0]
+        self._revision = 0
+        self._records: dict[bytes, bytes] = {}
+
+    def copy(self) -> "Mirror":
+        """Return a mirror that continues independently of this one."""
+        return copy.deepcopy(self)
+
+    def query(self) -> bytes:
+        """Return the payload of the Poll that asks for what is missing or has changed."""
+        return pages.encode_query(self._revision, *self.keys, self.cursor)
+
+    def take(self, page: bytes) -> bool:
+        """Apply the next page of the reply to `query`. Return True if the copy is now complete.
+
+        Raises:
+            ValueError: The page is malformed. The mirror is unchanged.
+        """
+        if len(page) < pages.PAGE_HEAD_SIZE:
+            raise ValueError("a page has at least %d bytes" % pages.PAGE_HEAD_SIZE)
+        records, at = {}, pages.PAGE_HEAD_SIZE
+        while at < len(page):
+            middle = key_end(page, at)
+            end = value_end(page, middle)
+            records[page[at + 1 : middle]] = b"" if page[middle:end] == ABSENT else page[at:end]
+            at = end
+        self._revision, flags = unpack_from(pages.PAGE_HEAD, page)
+        if flags & pages.RESTART:
+            self._records, self.cursor = {}, self.keys[0]
+        for key, record in records.items():
+            self.cursor = max(self.cursor, key + b"\0")
+            if record:
+                self._records[key] = record
+            else:
+                self._records.pop(key, None)
+        if flags & pages.COMPLETE:
+            self.cursor = self.keys[1]
+        return bool(flags & pages.COMPLETE)
+
+    def snapshot(self) -> bytes:
+        """Return the records as the snapshot data of a store that has only these keys."""
+        return b"".join(record for _, record in sorted(self._records.items()))

@@ -1,0 +1,210 @@
+"""Reads of the store: the client's mirror against the node's pages, while the store changes."""
+
+import itertools
+import random
+
+import pytest
+
+from raftnow.firmware.admin import MEMBERS
+from raftnow.firmware.store import pages
+from raftnow.firmware.store.kvstore import (
+    KeyValueStore,
+    delete_command,
+    set_command,
+    update_command,
+)
+from raftnow.host_ui.client.client import COMMAND_TIMEOUT_MS
+from raftnow.host_ui.client.mirror import key_range
+from raftnow.host_ui.client.reads import RESEND_MS
+from raftnow.host_ui.client.requests import DONE
+from raftnow.raft.message import ACK, COMMITTED, FULL, LINEARIZABLE, POLL, STALE, STATUS
+from raftnow.raft.wire import STATUS_DATA_MAX
+from raftnow.tools.boards import backup
+from tests.client.test_client import FakeNode, make_client, poll_in, sent
+from tests.demo_cluster import DemoCluster
+
+
+class StoreNode(FakeNode):
+    """Node 3 with a full store. `states` has its contents at each applied index."""
+
+    def __init__(self, value=1000):
+        super().__init__(3)
+        self.store = KeyValueStore()
+        self.keys = []
+        while (
+            self.store.apply(set_command(key := "room/%05d" % len(self.keys), value)) == COMMITTED
+        ):
+            self.keys.append(key)
+        self.states = [self.store.snapshot()]
+        self.bytes_sent = 0
+
+    @property
+    def moment(self):
+        return {"applied_index": len(self.states) - 1, "digest": self.store.digest()}
+
+    def apply(self, command):
+        self.store.apply(command)
+        self.states.append(self.store.snapshot())
+
+    def restart(self):
+        self.codec.epoch += 1
+        self.store = KeyValueStore()
+        self.store.restore(self.states[-1])
+
+    def answer(self, poll):
+        """Return the datagrams of the reply to `poll`."""
+        reply = pages.reply(self.store, bytes(poll.data))
+        fields = {"request": poll.request, "total": sum(map(len, reply)), **self.moment}
+        self.bytes_sent += fields["total"]
+        return [
+            self.says(STATUS, poll.src, offset=sum(map(len, reply[:at])), data=page, **fields)
+            for at, page in enumerate(reply)
+        ]
+
+
+def polls(client):
+    return [message for message in sent(client) if message.type == POLL]
+
+
+def serve(client, node, between=lambda: None, now_ms=0):
+    """Answer the client's polls until it sends no more, and return them."""
+    answered = []
+    while waiting := polls(client):
+        for poll in waiting:
+            between()
+            for datagram in node.answer(poll):
+                client.datagram(datagram, now_ms)
+        answered += waiting
+        assert len(answered) < 200, "the read does not end"
+    return answered
+
+
+def test_reading_one_key_sends_one_key():
+    client, node = make_client(), StoreNode()
+    reading = client.read(3, 0, keys=key_range("room/00100"))
+    serve(client, node)
+    assert reading.values == {"room/00100": 1000}
+    assert node.bytes_sent == pages.PAGE_HEAD_SIZE + 16
+    assert client.stores() == {}, "a range is not the node's store"
+
+
+@pytest.mark.parametrize("value", [1000, "x" * 128])
+def test_read_ends_although_three_keys_change_before_each_reply(value):
+    client, node = make_client(), StoreNode(value)
+
+    def write():
+        for key in node.keys[:3]:
+            count = 1000 + len(node.states)
+            node.apply(set_command(key, count if value == 1000 else "%0128d" % count))
+
+    reading = client.read(3, 0)
+    levels = [poll.level for poll in serve(client, node, write)]
+    assert reading.values == dict(node.store.items())
+    assert levels == [LINEARIZABLE] + [STALE] * (len(levels) - 1)
+
+
+def test_background_polls_transfer_only_the_changes():
+    client, node = make_client(), StoreNode()
+    client.read(3, 0)
+    serve(client, node)
+    node.bytes_sent = 0
+    node.apply(set_command("room/00007", 2000))
+    node.apply(delete_command("room/00200"))
+    client.datagram(node.says(ACK, 1, **node.moment), 10)
+    (datagram,) = node.answer(poll_in(client, 10))
+    client.datagram(datagram, 10)
+    assert client.stores() == {3: (2, dict(node.store.items()))}
+    assert [frame.store for frame in client.received() if frame.store][-1] == node.states[-1]
+    assert node.bytes_sent == pages.PAGE_HEAD_SIZE + 16 + 12
+
+
+def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
+    client, node = make_client(), StoreNode()
+    reading = client.read(3, 0)
+    for now_ms in range(0, 3000, 10):
+        client.tick(now_ms)
+    waiting = polls(client)
+    assert 3 < len(waiting) < 3000 / RESEND_MS
+    for poll in waiting:
+        for datagram in node.answer(poll):
+            client.datagram(datagram, 3000)
+    replies = len(node.store.buffer) / (pages.PAGES_MAX * (STATUS_DATA_MAX - 21))
+    assert len(serve(client, node, now_ms=3000)) < replies and reading.state == DONE
+
+
+def test_read_that_cannot_catch_up_ends_and_says_why():
+    client, node = make_client(), StoreNode("x" * 128)
+    reading = client.read(3, 0)
+    for now_ms in range(0, 2 * COMMAND_TIMEOUT_MS, 100):
+        for key in node.keys[: 2 * pages.PAGES_MAX]:
+            node.apply(set_command(key, "%0128d" % now_ms))
+        for poll in polls(client):
+            for datagram in node.answer(poll):
+                client.datagram(datagram, now_ms)
+        client.tick(now_ms)
+    assert reading.finished and "changes faster than node 3" in reading.reason
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(seed):
+    rng, client, node = random.Random(seed), make_client(), StoreNode("x" * 40)
+    reading, in_flight, done = None, [], 0
+    for now_ms in range(0, 20_000, 50):
+        if reading is None:
+            prefix = rng.choice(("", "room/000", "room/000", "room/0001", "none"))
+            reading = client.read(3, now_ms, keys=key_range(None, prefix))
+            began = len(node.states) - 1
+        for _ in range(rng.choice((0, 1, 3)) if rng.random() > 0.01 else 60):
+            key, value = rng.choice(node.keys), "%d" % now_ms * rng.randrange(12)
+            node.apply(set_command(key, value) if value else delete_command(key))
+        if rng.random() < 0.02:
+            node.restart()
+        client.tick(now_ms)
+        for poll in polls(client):
+            for _ in range(rng.choice((0, 1, 1, 1, 2))):
+                in_flight += node.answer(poll)
+                node.apply(set_command(rng.choice(node.keys), now_ms))
+        arriving, in_flight = in_flight, []
+        for datagram in arriving:
+            if rng.random() < 0.1:
+                in_flight.append(datagram)
+            elif rng.random() > 0.1:
+                client.datagram(datagram, now_ms)
+        if reading.state == DONE:
+            then = KeyValueStore()
+            then.restore(node.states[reading.applied_index])
+            assert reading.applied_index >= began and reading.values == dict(then.items(prefix))
+            done += 1
+        if reading.finished:
+            reading = None
+    assert done
+
+
+# Each node moves amounts between the first and the last keys, whose sum is therefore constant.
+WRITERS = b"""
+import raftnow
+async def main(cluster):
+    one, other = "a%d" % cluster.node.id, "z%d" % cluster.node.id
+    for amount in range(1000, 1 << 20):
+        try:
+            await cluster.update({one: amount, other: -amount})
+        except raftnow.Error:
+            pass
+"""
+
+
+def test_backup_of_a_full_store_succeeds_while_three_apps_write():
+    demo = DemoCluster(nodes=3)
+    demo.world.own_app = {"writers": WRITERS}
+    with demo, demo.link() as link:
+        demo.sleep(0.5)
+        keys = ("room/%05d" % number for number in itertools.count())
+        while True:
+            fill = update_command(dict.fromkeys(itertools.islice(keys, 10), 1000))
+            if link.change(None, fill, 10).code == FULL:
+                break
+        before = link.read(1, 10, part=MEMBERS).applied_index
+        taken = backup.take(link, demo.cluster)
+    values = taken["values"]
+    assert len(values) > 270 and taken["applied_index"] > before + 10, "the apps were writing"
+    assert all(values["a%d" % node] == -values["z%d" % node] for node in (1, 2, 3))
