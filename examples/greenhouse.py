@@ -1,6 +1,7 @@
 """A greenhouse whose nodes have different jobs: one runs the fan, one reports, the others measure.
 
 The fan runs while the warmest bed is above the key "limit", for example `raftnow set limit 20.5`.
+Name a board with `raftnow flash --name fan`. In the demo, use `--nodes fan,display,east,west`.
 """
 
 import asyncio
@@ -23,10 +24,12 @@ async def measure(cluster):
 async def ventilate(cluster):
     fan = Pin(FAN, Pin.OUT)
     try:
-        async for _ in cluster.watch():
+        while True:
             limit = await cluster.get("limit", DEFAULT_LIMIT, stale=True)
-            beds = await cluster.items("temp/", stale=True)
-            fan.value(any(degrees > limit for _, degrees in beds))
+            beds = dict(await cluster.items("temp/", stale=True))
+            names = [node.name for node in cluster.nodes if node.online]  # ignore dead sensors
+            fan.value(any(beds.get("temp/" + name, limit) > limit for name in names))
+            await asyncio.sleep(0.5)
     finally:  # the app was replaced or has failed
         fan.off()
 
@@ -37,5 +40,5 @@ async def report(cluster):
 
 
 async def main(cluster):
-    jobs = {"node1": ventilate, "node2": report}
+    jobs = {"fan": ventilate, "display": report}
     await jobs.get(cluster.node.name, measure)(cluster)

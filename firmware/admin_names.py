@@ -53,6 +53,10 @@ ALL_RESULT_TEXTS = RESULT_TEXTS | {
         "rejected: the node is not a member or already has that role, or there would be too many"
         " voters, or too few voters that are reachable: see 'raftnow status'"
     ),
+    admin.MAY_NOT_VOTE: (
+        "rejected: that node has vote = false, or has not answered the leader: switch it on, or"
+        " flash it with --vote"
+    ),
     admin.NOT_NOW: "rejected: a membership change is in progress, or the leader is new: try again",
     admin.NO_FAULTS: "rejected: set faults = true in the cluster file, and flash the boards",
 }

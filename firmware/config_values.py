@@ -2,6 +2,8 @@
 
 import json
 
+NAME_MAX_BYTES = 16
+
 
 class ConfigError(ValueError):
     """The config is invalid. The message names the setting and its allowed values."""
@@ -40,6 +42,26 @@ def pop_string(values, name, least, most, default=None):
     if not all([letter >= " " and letter != "\x7f" for letter in value]):
         raise ConfigError("%s has control characters" % name)
     return value
+
+
+def check_node_name(name: object, node_id: int) -> str:
+    """Return `name` if it is valid for the node with this id. Raises ConfigError."""
+    try:
+        data = name.encode() if isinstance(name, str) else b""
+    except UnicodeError:
+        data = b""
+    problem = None
+    if not isinstance(name, str) or not 1 <= len(data) <= NAME_MAX_BYTES:
+        problem = "it must be a string of 1 to %d bytes" % NAME_MAX_BYTES
+    elif not all([c.isalpha() or c.isdigit() or c in "-_ " or c > "\xa0" for c in name]):
+        problem = "use only letters, digits, spaces, - and _"
+    elif name != name.strip(" "):
+        problem = "remove the spaces around it"
+    elif name != "node%d" % node_id and is_decimal(name[4:] if name[:4] == "node" else name):
+        problem = "it looks like a node's id, so choose a word"
+    else:
+        return name
+    raise ConfigError("node %d cannot have the name %r: %s" % (node_id, name, problem))
 
 
 def is_decimal(string: str) -> bool:

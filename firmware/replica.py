@@ -10,8 +10,9 @@ except ImportError:
     pass  # MicroPython does not have it, and ignores type hints
 
 from raftnow.firmware.cluster_clock import ClusterClock
+from raftnow.raft import member_timers
 from raftnow.raft.core import Raft
-from raftnow.raft.message import LINEARIZABLE
+from raftnow.raft.message import LINEARIZABLE, identity
 from raftnow.raft.proposals import PendingCommand, Proposals
 from raftnow.raft.reads import ReadQueue
 
@@ -27,6 +28,7 @@ class Replica:
 
     Attributes:
         started_ms: When the driver was started.
+        names: {node id: its name, or "" if it has none}, of this node and from the others' HELLOs.
     """
 
     def __init__(
@@ -39,12 +41,25 @@ class Replica:
         self.reads = ReadQueue(raft)
         self.cluster_clock = ClusterClock()
         self.started_ms = 0
+        self.names: dict[int, str] = {}
         self.wake = wake
 
     def for_update(self) -> Raft:
         """Return the core to a caller that is about to change it, and wake the driver."""
         self.wake()
         return self.raft
+
+    def is_online(self, node_id: int) -> bool:
+        """Return True if this is our own id, or that of a member that answers the leader."""
+        raft = self.raft
+        peer = identity(node_id, raft.configuration.find(node_id)[0])
+        return node_id == raft.id or member_timers.is_online(raft, peer)
+
+    def name_of(self, node_id: int) -> str:
+        """Return a node's name, or "" if it has none. If it is still unknown, ask the node."""
+        if node_id not in self.names and self.is_online(node_id):
+            self.raft.note_unknown_peer(node_id)  # the next tick of `Joining` asks
+        return self.names.get(node_id, "")
 
     def propose(
         self, command: bytes, answer: Callable[[int, int, int, int], object], fence: bytes = b""

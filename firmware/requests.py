@@ -107,6 +107,8 @@ class Requests:
                     self._channels.propose_move(message.argument)
             except (membership.ChangePending, Busy):
                 return admin.NOT_NOW
+            except membership.MayNotVote:
+                return admin.MAY_NOT_VOTE
             except ValueError:
                 return admin.BAD_CHANGE
         return codes.ACCEPTED

@@ -103,10 +103,12 @@ class Terminal(App):
             max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(key))) + 2 for d in stores)])
             for name, key in zip(names, keys, strict=True)
         ]
+        first = max([WIDTHS[0], *(len(_heading("●", node)) + 1 for node in model.nodes.values())])
+        widths = [first, *WIDTHS[1:], *widths]
         hidden = DETAILS if self.size.width < NARROW else ()
         if (nodes, keys, widths, hidden) != self._columns:
             self._columns = nodes, keys, widths, hidden
-            self._lay_out(nodes, [*FACTS, *names], [*WIDTHS, *widths], hidden)
+            self._lay_out(nodes, [*FACTS, *names], widths, hidden)
         for node_id in nodes:
             for column, text in enumerate(_row(model, node_id, keys)):
                 if column not in hidden:
@@ -161,7 +163,7 @@ def _state(model, link):
     leader = model.leader()
     state = "no leader, term %s" % model.term
     if leader is not None:
-        state = "♛ node %d leads term %d" % (leader, model.term)
+        state = "♛ %s leads term %d" % (model.label(leader), model.term)
     online = sum(not node.silent for node in model.nodes.values())
     state += "  ·  %s online" % counted(online, len(model.nodes))
     if model.commit_index is not None:
@@ -173,6 +175,10 @@ def _shown(value):
     return "–" if value is None else shortened(printable(format_text(value)), LETTERS_MAX)
 
 
+def _heading(sign, node):
+    return f"{sign} {node.node_id} {node.name and node.label}".rstrip()
+
+
 def _row(model, node_id, keys):
     node = model.nodes[node_id]
     role = "silent" if node.silent else node.role_name
@@ -180,7 +186,7 @@ def _row(model, node_id, keys):
     style = "dim" if node.silent else "bold" if node_id == model.leader() else ""
     vote = "–" if node.vote == NOBODY else node.vote
     short = {"pre-candidate": "pre-cand."}.get(role, role)
-    facts = [f"{sign} {node_id}", short, node.term, vote, node.last_index, node.durable_index]
+    facts = [_heading(sign, node), short, node.term, vote, node.last_index, node.durable_index]
     facts += [node.commit_index, node.applied_index]
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)

@@ -14,7 +14,7 @@ another AppendEntries.
 """
 
 from raftnow.raft.membership import MEMBERS_MAX
-from raftnow.raft.message import ACK, FOLLOWER, LEASE_GRANTED, NOBODY, SUCCESS, VOTE, const
+from raftnow.raft.message import ACK, FOLLOWER, LEASE_GRANTED, NO_VOTE, NOBODY, SUCCESS, VOTE, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -347,6 +347,8 @@ def reply_if_due(raft: "Raft") -> None:
     answer.dst_epoch = ack_state.epoch
     answer.acked_seq = ack_state.seq
     answer.flags = LEASE_GRANTED if ack_state.grants_lease else 0
+    if not raft.settings.vote:
+        answer.flags |= NO_VOTE
     answer.overheard = 0
     if ack_state.gap_index is None:
         answer.flags |= SUCCESS

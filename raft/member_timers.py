@@ -6,14 +6,14 @@ next leader continues from the last report that it received. Time without a lead
 Safety does not depend on the timers: they only decide when a change is proposed.
 
 The report also tells a member that the leader does not receive its acks, or only through a relay
-node (firmware.radio.relay).
+node (firmware.radio.relay). And it tells every member who is online.
 
     report   for each running timer: identity u32, kind u8, elapsed ms u32
 """
 
 from struct import pack, unpack_from
 
-from raftnow.raft.message import COUNTER_LIMIT, EVERYONE, MEMBER_TIMERS, const
+from raftnow.raft.message import COUNTER_LIMIT, EVERYONE, LEADER, MEMBER_TIMERS, NOBODY, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -60,6 +60,33 @@ def is_silent_for(raft: "Raft", peer: int, duration_ms: int) -> bool:
     return not raft.is_recently_active(peer) and silence_ms(raft, peer) >= duration_ms
 
 
+def is_online(raft: "Raft", peer: int) -> bool:
+    """Return True unless the member with identity `peer` has been silent for `quorum_ms`.
+
+    A follower goes by the leader's last report. Once it has had no leader for `quorum_ms`, only it
+    counts as online itself.
+    """
+    limit_ms = raft.settings.quorum_ms
+    if peer == raft.identity:
+        return True
+    if raft.role == LEADER:
+        return peer in raft.followers and silence_ms(raft, peer) <= limit_ms
+    had_leader = (raft.ack_state.leader or raft.ack_state.last_leader) != NOBODY
+    if not had_leader or raft.now_ms - raft.leader_contact_ms > limit_ms:
+        return False
+    if peer != raft.ack_state.leader and not _is_outdated(raft):
+        for listed, kind, elapsed_ms in records(raft.timer_report):
+            if listed == peer and kind == SILENT:
+                return elapsed_ms <= limit_ms
+    return raft.configuration.contains(peer)
+
+
+def _is_outdated(raft: "RaftState") -> bool:
+    """Return True if heartbeats have continued without reports, so all timers have stopped."""
+    age_ms = raft.leader_contact_ms - raft.timer_report.at_ms
+    return age_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms
+
+
 def report_if_due(raft: "Raft") -> None:
     """Broadcast the running timers, once every `quorum_ms`. Leader only."""
     report = raft.timer_report
@@ -67,6 +94,7 @@ def report_if_due(raft: "Raft") -> None:
         return
     report.at_ms = raft.now_ms
     report.due_ms = raft.now_ms + raft.settings.quorum_ms
+    had_timers = report.data != b""  # then an empty report is news, too
     report.data = b""
     for peer in raft.followers:
         silent_ms = silence_ms(raft, peer)
@@ -80,7 +108,7 @@ def report_if_due(raft: "Raft") -> None:
             report.data += _record(peer, RELAYED, raft.now_ms - follower.last_direct_ms)
         elif caught_up_ms is not None and peer in raft.configuration.learners:
             report.data += _record(peer, CAUGHT_UP, raft.now_ms - caught_up_ms)
-    if report.data:
+    if report.data or had_timers:
         raft.outbox.add(MEMBER_TIMERS, EVERYONE, raft.term).data = report.data
 
 
@@ -105,8 +133,8 @@ def inherit(raft: "RaftState") -> None:
     """Resume the timers from the last report, on becoming leader."""
     report = raft.timer_report
     report.due_ms = raft.now_ms + raft.settings.heartbeat_ms  # after our first entry has been sent
-    if raft.leader_contact_ms - report.at_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms:
-        return  # heartbeats continued without reports, so all timers had stopped
+    if _is_outdated(raft):
+        return
     for peer, kind, elapsed_ms in records(report):
         if peer not in raft.followers:
             continue

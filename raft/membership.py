@@ -54,6 +54,10 @@ class ChangePending(Exception):
     """A change or leadership transfer is in progress, or no entry of this term is committed yet."""
 
 
+class MayNotVote(ValueError):
+    """The node has the setting `vote = false`, or has not told this leader otherwise."""
+
+
 class Configuration:
     """An immutable cluster configuration.
 
@@ -218,6 +222,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         ValueError: The change exceeds a limit, affects more than one voter, or would leave no
             reachable majority, so that nothing could be committed. The message is suitable for end
             users.
+        MayNotVote: The change would promote a node that is not known to accept a vote.
     """
     assert raft.role == LEADER
     if not NOBODY < member < FIRST_CLIENT_ID:
@@ -236,6 +241,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     reachable = [v for v in new.voters if v == raft.identity or _has_acked_recently(raft, v)]
     if len(new.voters) > VOTERS_MAX:
         raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
+    if added and not _may_vote(raft, added[0]):
+        raise MayNotVote("node %d has vote = false, or has not answered this leader" % member)
     if len(reachable) < new.majority:
         raise ValueError(
             "the change would leave %d voters, of which only %d are reachable"
@@ -243,6 +250,13 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         )
     raft.schedule_send(0)
     return raft.append_as_leader(CONFIGURATION, new.encode())
+
+
+def _may_vote(raft: "Raft", peer: int) -> bool | None:
+    """Return `settings.vote` of identity `peer`, or None if this leader does not know it."""
+    if peer == raft.identity:
+        return raft.settings.vote
+    return raft.followers[peer].may_vote if peer in raft.followers else None
 
 
 def _has_acked_recently(raft: "Raft", peer: int) -> bool:
@@ -277,9 +291,10 @@ def change_role(raft: "Raft", member: int, role: int) -> int:
 def adjust_voters(raft: "Raft") -> None:
     """Move the number of voters towards `planned_voters`, one change at a time.
 
-    The leader calls this with each heartbeat. A learner is ready once it has been caught up for
-    `promote_ms`. The first rule that applies is used:
+    The leader calls this with each heartbeat. A learner is ready if it may vote, and has been
+    caught up for `promote_ms`. The first rule that applies is used:
 
+    - Demote a voter whose setting `vote` has been changed to false.
     - If a learner is ready, remove a voter that has been silent for `remove_ms`.
     - If the number of voters is even, promote a ready learner, even beyond `planned_voters`.
     - If it is odd and below `planned_voters`, promote one only if two are ready: an even number
@@ -288,6 +303,9 @@ def adjust_voters(raft: "Raft") -> None:
     Both timers survive leader changes (`raft.member_timers`).
     """
     configuration = raft.configuration
+    for peer in configuration.voters:
+        if _may_vote(raft, peer) is False and may_change(raft):
+            _try_change_role(raft, peer, LEARNER)
     if not configuration.learners or not may_change(raft):
         return
     ready = []
@@ -307,6 +325,8 @@ def adjust_voters(raft: "Raft") -> None:
 
 
 def _is_ready(raft: "Raft", peer: int) -> bool:
+    if not raft.followers[peer].may_vote:
+        return False
     since_ms = raft.followers[peer].caught_up_ms
     if since_ms is None or not _has_acked_recently(raft, peer):
         return False

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.host_ui.client.cluster_config import check_names, check_size
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.boards.apps import sources
@@ -44,9 +45,9 @@ class SimulationNode:
         output: The lines that the node has printed, oldest first, also before its restarts.
     """
 
-    def __init__(self, simulation: "Simulation", node: LiveNode, name: str):
+    def __init__(self, simulation: "Simulation", node: LiveNode):
         self.id: int = node.id
-        self.name: str = name
+        self.name: str = node.config.name or "node%d" % node.id
         self.output: list[str] = []
         self._simulation = simulation
         self._node = node
@@ -101,11 +102,12 @@ _Which = SimulationNode | int | str  # a node, its id or its name
 class _World(AppWorld):
     """A checked world that tells its simulation about failing apps and about changes."""
 
-    def __init__(self, simulation: "Simulation", seed: int, nodes: int):
+    def __init__(self, simulation: "Simulation", seed: int, nodes: int, names: dict[int, str]):
         self._simulation = simulation
         self._applied: dict[int, int] = {}  # node id -> its applied index
         options = {"drift_ppm": DRIFT_MAX_PPM, "watcher": self, "replay": "the same test"}
-        super().__init__(simulation._on_output, seed, nodes, **options)
+        own = {node_id: {"name": name} for node_id, name in names.items()}
+        super().__init__(simulation._on_output, seed, nodes, own_settings=own, **options)
 
     def app_failed(self, node: LiveNode, error: BaseException) -> None:
         self._simulation._on_app_error(node.id, error)
@@ -142,7 +144,7 @@ class Simulation:
         seed: The seed.
 
     Raises:
-        ValueError: There are no nodes, or two have the same name.
+        ValueError: There are no nodes or too many, or a name is invalid or used twice.
         UserError: A board could not run the app. The message names the file and line.
     """
 
@@ -154,20 +156,22 @@ class Simulation:
         seed: int = 1,
         allow: type[BaseException] | tuple[type[BaseException], ...] = (),
     ):
-        names = ["node%d" % (n + 1) for n in range(nodes)] if isinstance(nodes, int) else nodes
-        if not names or isinstance(names, str) or len(set(names)) < len(names):
-            raise ValueError("nodes must be a positive number or a list of different names")
+        if isinstance(nodes, str):
+            raise ValueError("nodes must be a number or a list of names, like [%r]" % nodes)
+        count = nodes if isinstance(nodes, int) else len(nodes)
+        names = {} if isinstance(nodes, int) else dict(enumerate(nodes, 1))
+        check_size(count)
+        check_names(names)
         self.seed: int = seed
         self._allow = allow
         self._conditions: list[Callable[[], object]] = []
         self._failure: SimulationFailure | None = None
         self._console: list[str] = []
         self._chaos_calls = 0
-        self._world = _World(self, seed, len(names))
+        self._world = _World(self, seed, count, names)
         self._world.own_app = sources(Path(app))
-        pairs = zip(self._world.nodes.values(), names, strict=True)
         self.nodes: list[SimulationNode] = [
-            SimulationNode(self, node, name) for node, name in pairs
+            SimulationNode(self, node) for node in self._world.nodes.values()
         ]
 
     def __enter__(self) -> Self:

@@ -90,10 +90,14 @@ class DemoCluster(Demo):
             can simulate it. An event loop or another process needs the demo's thread.
     """
 
-    def __init__(self, nodes: int = 5, threaded: bool = False, **settings):
+    def __init__(self, nodes: int = 5, threaded: bool = False, names=(), **settings):
         self._folder = tempfile.TemporaryDirectory()
         super().__init__(
-            nodes, seed=1, file=Path(self._folder.name, "cluster.toml"), settings=settings
+            nodes,
+            seed=1,
+            file=Path(self._folder.name, "cluster.toml"),
+            names=names,
+            settings=settings,
         )
         self.name, self.secret, self.port = (
             self.cluster.network_name,

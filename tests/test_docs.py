@@ -13,7 +13,7 @@ import raftnow
 from raftnow import raft
 from raftnow.collector import protocol
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft import wire
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.build import ROOT
@@ -70,7 +70,7 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
         named |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
     assert {"led", "txpower", "button", "faults"} <= {name for name, _ in named}
     for name, value in named:
-        ClusterConfig.create("garden", [1]).save(file)
+        ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
         line = "%s = %s" % (name, value)
         text, count = re.subn(r"(?m)^%s = .*$" % name, line, file.read_text())
         file.write_text(text if count else text.replace("[settings]", "[settings]\n" + line))

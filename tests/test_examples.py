@@ -62,14 +62,20 @@ def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
 
 
 def test_greenhouse_nodes_measure_report_and_ventilate():
-    with started("greenhouse", nodes=4, allow=raftnow.Error) as sim:
+    with started(
+        "greenhouse", nodes=["fan", "display", "east", "west"], allow=raftnow.Error
+    ) as sim:
         fan, log, _, bed = sim.nodes
-        assert sorted(log.output) == ["temp/node3 21.0", "temp/node4 21.0"] and not fan.pin(LAMP)
+        assert sorted(log.output) == ["temp/east 21.0", "temp/west 21.0"] and not fan.pin(LAMP)
         bed.set_sensor(4, 28.1)
         sim.run_until(lambda: fan.pin(LAMP), timeout=6)
         sim.set("limit", 28.1)
         sim.run_until(lambda: not fan.pin(LAMP), timeout=1)
-        assert log.output[-1] == "temp/node4 28.1"
+        assert log.output[-1] == "temp/west 28.1"
+        sim.set("limit", 25)
+        sim.run_until(lambda: fan.pin(LAMP), timeout=1)
+        sim.kill(bed)
+        sim.run_until(lambda: not fan.pin(LAMP), timeout=10)  # its last value no longer counts
         sim.chaos(5)
         sim.set("limit", 20.5)
         sim.run_until(lambda: fan.pin(LAMP))

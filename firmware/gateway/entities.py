@@ -39,7 +39,6 @@ _GONE_S = const(10)  # without a gateway for this long, the broker says "offline
 _LATE_MS = const(10_000)
 _RETRY_MS = const(100)
 _POLL_MS = const(1000)
-_SILENT = const(3)  # a node that is silent for this many polls is shown as unreachable
 _ECHOED_MAX = const(40)  # characters of the requested value that are echoed in "result"
 # One more than a broker may leave unacknowledged, so that a ping response can still be read.
 _QUEUE_MAX = RECEIVE_MAXIMUM + 1
@@ -59,15 +58,13 @@ class BrokerConnection:
 
     Args:
         replica: A firmware.replica.Replica.
-        neighbours: A firmware.radio.neighbours.Neighbours.
         settings: A firmware.gateway.gateway.GatewaySettings.
         stream: A firmware.gateway.mqtt.Stream.
         writer: A firmware.gateway.gateway.GatewayWriter.
     """
 
-    def __init__(self, replica, neighbours, settings, stream, writer):
+    def __init__(self, replica, settings, stream, writer):
         self._replica = replica
-        self._neighbours = neighbours
         self._writer = writer
         self._entities = settings.entities
         self._cluster_name = settings.cluster_name
@@ -81,7 +78,7 @@ class BrokerConnection:
         self._stale = []  # outdated retained topics: [(key, component) or (node id, None)]
         self._needs_resync = False
         self._resync_ms = 0  # no resync before this time
-        self._health = {}  # {node id, or 0 for the leader: [frames, silent polls, last payload]}
+        self._health = {}  # {node id, or 0 for the leader: the last (payload, name)}
         self._poll_ms = 0
         self._commands = []  # queue of (key, text or None if too long, packet id, arrival time)
         self._is_proposed = False  # the first command in the queue has been proposed
@@ -217,31 +214,26 @@ class BrokerConnection:
 
     def _publish_health(self):
         """Publish the leader and the reachability of each node."""
-        raft = self._replica.raft
-        self._neighbours.listen()
+        replica, leader = self._replica, self._replica.raft.leader
         nodes = self._members()
-        self._publish_state(0, "leader", str(raft.leader or "none"))
+        self._publish_state(0, "leader", replica.name_of(leader) or str(leader or "none"))
         for node in nodes:
             if not self._client.has_space():
                 return  # the remaining nodes are published at the next poll
-            one = self._health.setdefault(node, [0, 0, None])
-            frames = self._neighbours.count(node)
-            one[1] = 0 if frames != one[0] or node == raft.id else one[1] + 1
-            one[0] = frames
-            is_new = one[2] is None
-            health = {"reachable": one[1] < _SILENT}
+            health = {"reachable": replica.is_online(node)}
             if health["reachable"]:
-                health["role"] = "leader" if node == raft.leader else "follower"
-            state = "node/%d" % node
-            self._publish_state(node, state, json.dumps(health))
-            if is_new:
+                health["role"] = "leader" if node == leader else "follower"
+            state, name = "node/%d" % node, replica.name_of(node)
+            is_described = node in self._health and self._health[node][1] == name
+            self._publish_state(node, state, json.dumps(health), name)
+            if not is_described:
                 options = {
                     "value_template": "{{ 'ON' if value_json.reachable else 'OFF' }}",
                     "json_attributes_topic": self._base + state,
                     "device_class": "connectivity",
                     "entity_category": "diagnostic",
                 }
-                title = "node %d" % node
+                title = name or "node %d" % node
                 self._describe("binary_sensor", "node_%d" % node, state, title, options)
         for node in list(self._health):
             if node and node not in nodes and self._client.has_space():
@@ -257,10 +249,9 @@ class BrokerConnection:
         self._client.publish("%snode/%d" % (self._base, node), "")
         self._forget("binary_sensor", "node_%d" % node)
 
-    def _publish_state(self, key, topic, text):
-        one = self._health.setdefault(key, [0, 0, None])
-        if one[2] != text:
-            one[2] = text
+    def _publish_state(self, key, topic, text, name=""):
+        if self._health.get(key) != (text, name):
+            self._health[key] = text, name
             self._client.publish(self._base + topic, text)
 
     def _describe(self, component, name, state, title, options):

@@ -399,9 +399,7 @@ class Gateway:
             stream = self._router.connect(self._settings.broker, self._settings.port)
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
-            connection = BrokerConnection(
-                replica, self._neighbours, self._settings, stream, self._writer
-            )
+            connection = BrokerConnection(replica, self._settings, stream, self._writer)
             # Checking the appointment first ensures that `connection` never sees the result FENCED,
             # so the broker keeps that command for the next gateway.
             while (

@@ -15,6 +15,7 @@ Replayed frames are dropped before they get here (firmware.membership.peers), so
 can neither count as a new node nor make the leader admit one.
 """
 
+from raftnow.firmware.membership.peers import name_in
 from raftnow.raft import message as codes
 from raftnow.raft.member_timers import is_silent_for
 from raftnow.raft.membership import ChangePending, change
@@ -37,9 +38,11 @@ class Joining:
         state: The initial state according to the journal: NEW, LOST or JOINED.
         chip: The 30-bit chip id.
         adopt: `adopt(incarnation)` persists that identity, and starts `raft` with it.
+        names: {node id: name, or ""}. Our own is sent in each HELLO, and the others are added.
     """
 
-    def __init__(self, raft, peers, state, chip, adopt):
+    def __init__(self, raft, peers, state, chip, adopt, names):
+        self._names = names
         self.raft = raft
         self._peers = peers
         self.state = state
@@ -86,6 +89,8 @@ class Joining:
 
     def on_hello(self, message, now_ms):
         """Handle a HELLO, in which another node announces its state."""
+        if message.state != codes.LOST:  # otherwise the id may belong to another node
+            self._names[message.src] = name_in(message)
         if self.state == codes.JOINED:
             if message.state == codes.NEW or message.state == codes.READY:
                 self._peers.answer(message, now_ms)
@@ -114,7 +119,7 @@ class Joining:
         """Run the timers, and send a HELLO if one is due."""
         raft = self.raft
         if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # A non-member has responded to us: ask for its state.
+            # A non-member has responded to us, or a name is missing: ask for a HELLO.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
@@ -234,3 +239,5 @@ class Joining:
             message.state = codes.READY
         message.chip = self.chip
         self._peers.fill(message, now_ms)
+        if self._names[raft.id]:
+            message.data += b"\0" + self._names[raft.id].encode()

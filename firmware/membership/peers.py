@@ -21,7 +21,8 @@ clock offset the node knows. This indirect echo bounds the age of the response j
 Any unverified frame may be a replay, so the HELLOs that such frames trigger are rate-limited: a
 burst of _BURST, then one every _INTERVAL_MS.
 
-    payload of a HELLO   id u8, epoch u24, asks u8, seq u32 for each echo
+    payload of a HELLO   id u8, epoch u24, asks u8, seq u32 for each echo;
+                         then, if the sender has a name, a zero byte and the name in UTF-8
 
 `asks` is 0, 1 (respond) or 2 (respond, and other nodes should repeat this challenge). With `seq` 0,
 an entry echoes no frame and is only a challenge; epoch 0 then matches any epoch.
@@ -29,13 +30,14 @@ an entry echoes no frame and is only a challenge; epoch 0 then matches any epoch
 
 from struct import pack, unpack_from
 
+from raftnow.firmware.config_values import check_node_name
 from raftnow.raft import message as codes
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import const
 
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
-_ECHOES_MAX = const(23)  # as many as fit in a HELLO
+_ECHOES_MAX = const(21)  # as many as fit in a HELLO, beside the longest name
 _CAPACITY = const(28)  # 20 nodes and 8 clients
 _CLIENT_LATE_MS = const(2000)  # the network between a client and a node may be slow
 _VERIFIED_MS = const(600_000)  # in this time, clocks that differ by 100 ppm drift 60 ms apart
@@ -73,7 +75,21 @@ def _unpack(data: bytes):
     """Yield (id, epoch, asks, seq) for each echo in the payload of a HELLO."""
     for at in range(0, len(data) - _ECHO_SIZE + 1, _ECHO_SIZE):
         src, low, high, asks, seq = unpack_from(_ECHO, data, at)
+        if src == codes.NOBODY:
+            return
         yield src, low | high << 16, asks, seq
+
+
+def name_in(hello) -> str:
+    """Return the name of the sender of `hello`, or "" if it has no valid one."""
+    data = hello.data
+    for at in range(0, len(data), _ECHO_SIZE):
+        if data[at] == codes.NOBODY:
+            try:
+                return check_node_name(data[at + 1 :].decode(), hello.src)
+            except ValueError:  # includes UnicodeError
+                break
+    return ""
 
 
 def find_echo(hello, codec):

@@ -23,6 +23,7 @@ from raftnow.firmware import faults
 from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
+from raftnow.firmware.membership.peers import name_in
 from raftnow.firmware.radio.relay import COPY
 from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.commands import Commands
@@ -43,6 +44,7 @@ from raftnow.raft.message import (
     EPOCH_LIMIT,
     EVERYONE,
     FIRST_CLIENT_ID,
+    HELLO,
     LINEARIZABLE,
     NOBODY,
     RESULT,
@@ -138,6 +140,7 @@ class Client:
         self._reads = ClientReads(self._send, self._new_request)
         self.frames = 0  # number of frames that the collector has delivered
         self.other_versions = {}  # {node: protocol version} of nodes whose version differs
+        self.names: dict[int, str] = {}  # {node: its name, or "" if it has none}
         self.leader = None  # (term, node) of the newest AppendEntries
         self._leads = None  # (sender, epoch, term) of the last AppendEntries
         self._led_ms = -REACHABLE_MS  # last contact with a leader, or with one of its followers
@@ -413,6 +416,8 @@ class Client:
         if message.src >= FIRST_CLIENT_ID:
             return
         self.other_versions.pop(message.src, None)
+        if message.type == HELLO:
+            self.names[message.src] = name_in(message)
         seen = self._reads.on_frame(message, now_ms)
         if sender == self._leads:
             # Only the leader of a term sends AppendEntries (§5.2), even if that frame was dropped.

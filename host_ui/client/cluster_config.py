@@ -16,6 +16,7 @@ import tomlkit
 from raftnow.collector.protocol import PORT
 from raftnow.firmware.collector_config import LINKS
 from raftnow.firmware.config import ROLES, Config, ConfigError
+from raftnow.firmware.config_values import check_node_name
 from raftnow.firmware.radio.airtime import FAST
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.errors import UserError
@@ -24,6 +25,7 @@ from raftnow.raft.auth import SecretRing, network_name
 from raftnow.raft.settings import Settings
 
 PATH = pathlib.Path("cluster.toml")
+NODES_MAX = 20  # the largest cluster that is tested and benchmarked
 _DOTS_MAX = 500  # per line: tomllib takes minutes to parse thousands
 BYTES_MAX = 100_000  # file size limit: three times the size needed for 223 boards
 
@@ -45,6 +47,8 @@ class BoardEntry:
         was_erased: True if its flash was erased afterwards, so that it joins as a new node
             (docs/protocol.md, joining).
         secret_number: The number of the newest secret that it has.
+        name: The node's name; empty for the default.
+        vote: False if the node must not be a voter, for example because it sleeps.
     """
 
     chip: str
@@ -54,6 +58,8 @@ class BoardEntry:
     is_ready: bool = False
     was_erased: bool = False
     secret_number: int = 0
+    name: str = ""
+    vote: bool = True
 
     def __post_init__(self):
         if self.role not in ROLES:
@@ -132,6 +138,7 @@ class ClusterConfig:
             boards = [BoardEntry(chip, **b) for chip, b in values.pop("boards", {}).items()]
             cluster = cls(**values, boards=boards, path=pathlib.Path(path))
             nodes = [board.id for board in boards if board.role == ROLES[0]] + cluster.nodes
+            check_names(cluster.names)
             for node in nodes or [1]:  # validate the settings even if there is no node yet
                 Config(cluster.node_config(node))
             Config(cluster.collector_config())
@@ -204,6 +211,18 @@ class ClusterConfig:
         planned = self.settings.get("planned_voters", Settings().planned_voters)
         return self.nodes[:planned]
 
+    @property
+    def names(self) -> dict[int, str]:
+        """{node id: name} of the nodes that have a name."""
+        return {board.id: board.name for board in self.boards if board.id and board.name}
+
+    def own_settings(self, node: int) -> dict:
+        """Return `name` and `vote` of `node`, where they differ from their defaults."""
+        settings: dict = {"name": self.names[node]} if node in self.names else {}
+        if any(board.id == node and not board.vote for board in self.boards):
+            settings["vote"] = False
+        return settings
+
     def node_config(self, node: int) -> dict:
         """Return the config.json of `node`. A node that joins later gets an empty voter list."""
         voters = self.first_voters
@@ -221,6 +240,7 @@ class ClusterConfig:
             "rate": self.rate,
             "faults": self.faults,
             **({"gateway": self.gateway} if self.gateway else {}),
+            **self.own_settings(node),
         } | self.settings
 
     @property
@@ -250,6 +270,22 @@ class ClusterConfig:
             "udp_host": self.host if self.host.startswith("127.") else "0.0.0.0",
             "udp_port": self.port,
         } | {name: self.settings[name] for name in ("txpower", "cpu_mhz") if name in self.settings}
+
+
+def check_size(nodes: int) -> None:
+    """Check that a cluster can have this many nodes. Raises ConfigError."""
+    if not 1 <= nodes <= NODES_MAX:
+        raise ConfigError("a cluster has 1 to %d nodes, not %d" % (NODES_MAX, nodes))
+
+
+def check_names(names: dict[int, str]) -> None:
+    """Check that the names in {node id: name} are valid and different. Raises ConfigError."""
+    owners: dict[str, int] = {}
+    for node, name in names.items():
+        owner = owners.setdefault(check_node_name(name, node), node)
+        if owner != node:
+            text = "nodes %d and %d cannot both have the name %r: give them different names"
+            raise ConfigError(text % (owner, node, name))
 
 
 def _password(secret):

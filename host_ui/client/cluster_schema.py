@@ -38,7 +38,11 @@ _SETTINGS = _Table(
     "under [settings]",
     _types(int, "button led watchdog_s cpu_mhz txpower bytes_max")
     | _types(bool, "led_low relay")
-    | {name: type(one.default) for name, one in inspect.signature(Settings).parameters.items()},
+    | {
+        name: type(one.default)
+        for name, one in inspect.signature(Settings).parameters.items()
+        if name != "vote"  # that belongs to a single board
+    },
 )
 _GATEWAY = _Table(
     "under [gateway]",
@@ -46,9 +50,9 @@ _GATEWAY = _Table(
 )
 _BOARD = _Table(
     "under [boards.<MAC address>]",
-    {"role": str}
+    _types(str, "role name")
     | _types(int, "id incarnation secret_number")
-    | _types(bool, "is_ready was_erased"),
+    | _types(bool, "is_ready was_erased vote"),
     required=("role", "id"),
 )
 _TABLES = (_TOP, _SETTINGS, _GATEWAY, _BOARD)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.store_text import Key, Value
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import FOLLOWER, LEADER
@@ -18,6 +19,7 @@ class NodeState:
 
     node_id: int
     last_seen_ms: int
+    name: str = ""  # empty if it has none
     silent: bool = False
     role: int | None = None
     votes: bool = True  # False for a learner
@@ -51,6 +53,10 @@ class NodeState:
     percent: int | None = None  # progress of an incoming app; None if there is no transfer
 
     @property
+    def label(self) -> str:
+        return node_label(self.node_id, self.name)
+
+    @property
     def role_name(self) -> str | None:
         if self.role == FOLLOWER and not self.votes:
             return "learner"
@@ -69,9 +75,9 @@ class NodeState:
         return reported is not None and reported > self.values_index
 
 
-def via_text(relay_id: int) -> str:
-    """Describe a link that passes through the relay node `relay_id`."""
-    return "via node %d" % relay_id
+def node_label(node_id: int, name: str | None) -> str:
+    """Return how a node is called in text: by its name or, if it has none, as `node 3`."""
+    return printable(name) if name else "node %d" % node_id
 
 
 def counted(received: int, known: int) -> str:

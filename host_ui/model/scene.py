@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState, via_text
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -95,6 +95,7 @@ class SceneNode(NamedTuple):
     word: str
     term: int | None
     parts: list[dict[str, Any]]
+    name: str = ""  # empty if it has none
 
 
 class Scene(NamedTuple):
@@ -174,5 +175,7 @@ class SceneBuilder:
             shape, word = _SHAPES.get(node.role, UNKNOWN), node.role_name or ""
             crowned = node_id == model.leader()
             if len(route := model.route(node_id)) > 1:
-                word = "%s %s" % (word, via_text(route[1]))
-        return SceneNode(node_id, shape, crowned, word, node.term, parts or [])
+                word = "%s via %s" % (word, model.label(route[1]))
+        return SceneNode(
+            node_id, shape, crowned, word, node.term, parts or [], node.name and node.label
+        )

@@ -135,7 +135,7 @@ def heads(model: Model) -> list[str]:
     nodes, leader = model.node_ids(), model.leader()
     if len(nodes) > WORDS_MAX:
         return [str(node) for node in nodes]
-    return [f"{'♛ ' if node == leader else ''}node {node}" for node in nodes]
+    return [f"{'♛ ' if node == leader else ''}{model.label(node)}" for node in nodes]
 
 
 # Nodes.

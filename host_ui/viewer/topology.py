@@ -273,6 +273,10 @@ class TopologyView(QWidget):
         painter.setPen(QColor(look.text))
         painter.drawText(box, Qt.AlignmentFlag.AlignCenter, str(seen.node_id))
         below = point + QPointF(0, size + 12)
+        if seen.name:
+            below += QPointF(
+                0, self._text(painter, seen.name, below, 0, look.text, True, bold=True)
+            )
         if len(self.scene.nodes) <= 9 or leads:
             colour = look.text if leads else look.dim
             high = self._text(painter, seen.word, below, 0, colour, True, bold=leads)
@@ -316,7 +320,7 @@ class TopologyView(QWidget):
         node_id, mark = self.node_at(point), self.mark_at(point)
         if node_id is not None:
             node = self._model.nodes.get(node_id)  # None: no frame received from it yet
-            text = f"node {node_id}" + (f" runs {node.app}" if node and node.app else "")
+            text = self._model.label(node_id) + (f" runs {node.app}" if node and node.app else "")
             text += "\nclick: select it; right-click: open its menu"
         elif mark is not None:
             text = describe(mark) + "\nclick: show its fields"

@@ -433,7 +433,7 @@ class Window(QMainWindow):
         """Return the headline: the leader, and the number of reachable nodes."""
         reachable = sum(not self.topology.is_gone(node) for node in model.nodes.values())
         leader = model.leader()
-        who = "no leader" if leader is None else f"♛ node {leader} leads term {model.term}"
+        who = "no leader" if leader is None else f"♛ {model.label(leader)} leads term {model.term}"
         state = self.link and self.link.client.subscription.state
         speed = "" if not state or state.speed == 1 else "  ·  slow motion"
         if state and not state.speed:

@@ -123,7 +123,7 @@ function showChosen({ nodes, groups, time }) {
     const healing = groups.length && time.live ? [heal] : [];
     const hint = nodes.some((node) => node.offers.length) ? "Select a node: kill it, split it off…" : "";
     if (!seen) return [make("span", { textContent: hint }), ...healing];
-    const what = [`Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.app_error];
+    const what = [seen.name || `Node ${seen.node_id}`, seen.word, seen.term !== null && `term ${seen.term}`, seen.app_error];
     const buttons = seen.offers.map(([textContent, words]) =>
       make("button", { textContent, onclick: () => sendCommand("fault", words) }),
     );

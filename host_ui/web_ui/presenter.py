@@ -87,7 +87,7 @@ class Presenter:
             return "No node is reachable" if scene.nodes or diagnosis else "Looking for the nodes…"
         if scene.leader is None:
             return "No leader"
-        return "Node %d leads" % scene.leader
+        return "%s leads" % (scene.nodes[scene.leader].name or "Node %d" % scene.leader)
 
     def _node(self, seen, model, now_ms):
         node = model.nodes[seen.node_id]
@@ -96,6 +96,7 @@ class Presenter:
             offers = self._actions.offers(seen.node_id, is_gone, now_ms)
         return {
             "node_id": seen.node_id,
+            "name": seen.name,
             "shape": seen.shape,
             "crowned": seen.crowned,
             "word": seen.word,

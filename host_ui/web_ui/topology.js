@@ -168,8 +168,8 @@ class NodeView {
     svg.append(this.shape);
     this.crown = make("span", { className: "crown", textContent: "♛" });
     this.word = make("small");
-    const number = make("b", { textContent: id });
-    this.button = make("button", { className: "node" }, svg, this.crown, number, this.word);
+    this.label = make("b");
+    this.button = make("button", { className: "node" }, svg, this.crown, this.label, this.word);
     this.button.onclick = () => choose(id);
     this.row = make("div", { className: "parts" });
     this.knobs = make("div", { className: "knobs" }); // there is no space for them beside the node
@@ -184,10 +184,11 @@ class NodeView {
       this.button.dataset.shape = seen.shape;
     }
     set(this.crown, { hidden: !seen.crowned });
+    set(this.label, { textContent: seen.name || String(this.id), className: seen.name ? "name" : "" });
     set(this.word, { textContent: seen.word });
     const lamps = seen.parts.filter((part) => part.kind === "lamp");
     const lit = lamps.map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
-    const words = [`Node ${this.id}`, seen.word, ...lit, seen.app_error && "its app failed"];
+    const words = [seen.name || `Node ${this.id}`, seen.word, ...lit, seen.app_error && "its app failed"];
     set(this.button, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
     this.button.classList.toggle("failed", Boolean(seen.app_error));
     for (const [pin, part] of this.parts) {

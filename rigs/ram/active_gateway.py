@@ -57,9 +57,7 @@ part = gateway.Gateway(replica, None, neighbours, settings, None)
 each = used() - before
 from raftnow.firmware.gateway.entities import BrokerConnection  # noqa: E402
 
-connection = BrokerConnection(
-    replica, neighbours, settings, StubBroker(), gateway.GatewayWriter(replica)
-)
+connection = BrokerConnection(replica, settings, StubBroker(), gateway.GatewayWriter(replica))
 for _ in range(_TURNS):
     now_ms += 10
     connection.poll(now_ms)

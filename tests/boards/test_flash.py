@@ -14,6 +14,7 @@ from esptool import ESPLoader, FatalError
 from typer.testing import CliRunner
 
 from raftnow.firmware.admin import MEMBERS
+from raftnow.firmware.config import Config
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import LEARNER, VOTER
@@ -616,3 +617,35 @@ def test_board_gets_one_full_attempt_after_a_long_wait_for_its_port(monkeypatch)
     monkeypatch.setattr(flash, "time", clock)
     monkeypatch.setattr(flash, "SerialBoard", open_port)
     assert flash._connect(SimpleNamespace(name="port", find_again=lambda: None)) is board
+
+
+def test_flash_sets_name_and_vote_and_keeps_them(tmp_path):
+    file = tmp_path / "cluster.toml"
+    one, other = (provision.BoardIdentity("0123456789a%d" % n, "") for n in (1, 2))
+    flash.Flasher(file, FakeReporter(), name="shed", vote=False)._assign([one])
+    cluster = flash.Flasher(file, FakeReporter())._assign([one, other])
+    assert [cluster.own_settings(node) for node in (1, 2)] == [{"name": "shed", "vote": False}, {}]
+    config = Config(ClusterConfig.load(file).node_config(1))
+    assert (config.name, config.settings.vote) == ("shed", False)
+    flasher = flash.Flasher(file, FakeReporter())
+    flasher._here = {one.chip, other.chip}
+    assert flasher._save_entry(cluster.boards[0]).nodes == [2]  # the initial voters
+
+
+@pytest.mark.parametrize(
+    ("name", "boards", "error"),
+    [
+        ("shed", [2], "nodes 1 and 2 cannot both have the name 'shed'"),
+        ("a/b", [2], "use only letters"),
+        ("porch", [1, 2], "a name is for one node"),
+        (None, range(1, 22), "a cluster has 1 to 20 nodes, not 21"),
+    ],
+)
+def test_flash_rejects_bad_names_and_too_many_nodes(tmp_path, name, boards, error):
+    file = tmp_path / "cluster.toml"
+    first, *others = (provision.BoardIdentity("%012x" % n, "") for n in (1, *boards))
+    flash.Flasher(file, FakeReporter(), name="shed")._assign([first])
+    before = file.read_bytes()
+    with pytest.raises((BoardError, ClusterError), match=error):
+        flash.Flasher(file, FakeReporter(), name=name)._assign(others)
+    assert file.read_bytes() == before

@@ -33,12 +33,16 @@ VALID = {
     "password": "long enough",
     "settings": {"button": 0, "led": 2, "led_low": True, "watchdog_s": 20, "txpower": 8}
     | {"bytes_max": 1000, "cpu_mhz": 160, "relay": False}
-    | {name: value.default for name, value in inspect.signature(Settings).parameters.items()},
+    | {
+        name: value.default
+        for name, value in inspect.signature(Settings).parameters.items()
+        if name != "vote"
+    },
     "gateway": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
     | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}},
     "boards": {
         "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "secret_number": 0}
-        | {"is_ready": True, "was_erased": False}
+        | {"is_ready": True, "was_erased": False, "name": "shed", "vote": True}
     },
 }
 PYTHON_ERROR = re.compile(

@@ -92,6 +92,19 @@ class GatewayTestbed(Testbed):
         self.broker.want("raftnow/demo/store/%s/set" % key, text)
 
 
+def test_entity_of_a_node_has_its_name_and_shows_whether_it_is_online():
+    testbed = GatewayTestbed()
+    number = testbed.other_than(testbed.gateway_id())
+    config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
+    testbed.until(lambda: config in testbed.broker.kept)
+    testbed.kill(number)
+    testbed.until(lambda: not json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
+    testbed[number].config.name = "shed"
+    testbed.start(number)
+    testbed.until(lambda: json.loads(testbed.broker.kept[config])["name"] == "shed", 5000)
+    testbed.until(lambda: json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
+
+
 def test_follower_becomes_the_active_gateway():
     testbed = GatewayTestbed()
     assert testbed.gateway_id() not in (0, testbed.leader().number)

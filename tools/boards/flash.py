@@ -18,7 +18,13 @@ from multiprocessing.pool import ThreadPool
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.radio.airtime import FARTHEST
 from raftnow.host_ui.client import files
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.cluster_config import (
+    BoardEntry,
+    ClusterConfig,
+    ClusterError,
+    check_names,
+    check_size,
+)
 from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, images, provision
@@ -42,16 +48,20 @@ class Flasher:
         image: A MicroPython image file. Defaults to the official image for each chip.
         role: The role, NODE or COLLECTOR, of boards that are not in the cluster file yet.
         app: The file or folder of an app to install on the nodes.
+        name: A new name for the node, of which there must be only one. "" restores the default.
+        vote: Whether the nodes may be voters. With None, here and for `name`, nothing changes.
 
     Raises:
         BoardError: The app has an error.
     """
 
-    def __init__(self, path, reporter, image=None, role=NODE, app=None):
+    def __init__(self, path, reporter, image=None, role=NODE, app=None, name=None, vote=None):
         self._path = pathlib.Path(path)
         self._reporter = reporter
         self._file = image
         self._role = role
+        self._name = name
+        self._vote = vote
         self._app = provision.compiled_app(pathlib.Path(app)) if app else {}
         self._images = {}  # {chip model: images.Image with the raftnow firmware}
         self._written = {}  # {Port: chip model} of the boards that this run has flashed
@@ -67,6 +77,8 @@ class Flasher:
         Returns:
             False if anything failed. The reporter has then been given the reason.
         """
+        if self._role == COLLECTOR and (self._name or self._vote is not None):
+            raise BoardError("a collector has no name and no vote: those options are for nodes")
         identities = _parallel_map(lambda port: self._try(self._make_ready, port), ports)
         # Keyed by chip id, because a board may have two ports.
         ready = {of.chip: (port, of) for port, of in zip(ports, identities, strict=True) if of}
@@ -260,7 +272,17 @@ class Flasher:
                 cluster.boards.append(BoardEntry(identity.chip, self._role, number))
             elif self._role == COLLECTOR and len(identities) == 1:
                 self._make_collector(cluster, identity.chip)
+        nodes = [board for board in cluster.boards if board.role == NODE]
+        here = [board for board in nodes if board.chip in [of.chip for of in identities]]
+        if self._name and len(here) != 1:
+            raise BoardError("a name is for one node: plug in only that, or choose it with --port")
+        for board in here:
+            board.name = board.name if self._name is None else self._name
+            board.vote = board.vote if self._vote is None else self._vote
         try:
+            if any(board.chip not in known for board in here):
+                check_size(len(nodes))
+            check_names(cluster.names)
             for board in cluster.boards:
                 Config(_config(cluster, board))
         except ConfigError as error:
@@ -331,14 +353,15 @@ class Flasher:
         """Update one BoardEntry in the cluster file, and return the ClusterConfig.
 
         The file is reloaded first, because a concurrent run may have changed it. The first run to
-        provision a node bootstraps the cluster: that run's nodes form the initial configuration.
+        provision a node bootstraps the cluster: that run's nodes form the initial configuration,
+        except those that may not vote.
         """
         with self._lock, _locked(self._path.parent):
             cluster = self._cluster = ClusterConfig.load(self._path)
             boards = cluster.boards
             cluster.boards = [entry if board.chip == entry.chip else board for board in boards]
             if not cluster.nodes:
-                nodes = [board for board in cluster.boards if board.role == NODE]
+                nodes = [board for board in cluster.boards if board.role == NODE and board.vote]
                 cluster.nodes = [board.id for board in nodes if board.chip in self._here]
             cluster.save(self._path)
         return cluster

@@ -3,7 +3,7 @@
 from raftnow.firmware.admin import NEIGHBOURS
 from raftnow.firmware.radio.airtime import FARTHEST, airtime_us
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model.node_state import via_text
+from raftnow.host_ui.model.node_state import node_label
 from raftnow.raft.message import RELAY_REQUEST, STALE
 from raftnow.tools.boards import table
 from raftnow.tools.sim.rates import MBITS, RATES
@@ -24,7 +24,7 @@ def listen(cluster, seconds: float = LISTEN_S):
         A JSON-serializable dict. `links` lists (from, to, RSSI in dBm, loss rate). `airtime` is the
         fraction of time that the cluster occupied the channel. `rate` is the configured rate, and
         `allows` the fastest rate that all links support. `links` are direct ones, and `relays`
-        lists (far node, the relay node that it uses).
+        lists (far node, the relay node that it uses). `names` lists (node, name) of named nodes.
 
     Raises:
         LinkError: The cluster is unreachable.
@@ -46,11 +46,18 @@ def listen(cluster, seconds: float = LISTEN_S):
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         second = {node: _table(link, node) for node in nodes}
         channel = link.client.subscription.channel
+        names = sorted(pair for pair in link.client.names.items() if pair[1])
     links = [item for to in nodes for item in _links(to, first[to], second[to], nodes)]
     silent = [node for node in nodes if second[node] is None]
     found = {"channel": channel, "airtime": round(airtime, 4), "nodes": nodes, "links": links}
     found |= {"rate": cluster.rate, "allows": allowed_rate(links), "relays": sorted(relays.items())}
-    return found | {"silent": silent, "advice": list(advice(links, silent, airtime, channel))}
+    found |= {"names": names, "silent": silent}
+    return found | {"advice": list(advice(links, silent, airtime, channel, names))}
+
+
+def _labeller(names):
+    """Return a function that gives a node's label, by `names`, a list of (node, name)."""
+    return lambda node: node_label(node, dict(names).get(node))
 
 
 def _table(link, node):
@@ -82,10 +89,11 @@ def allowed_rate(links):
     return next(usable, FARTHEST)
 
 
-def advice(links, silent, airtime, channel):
+def advice(links, silent, airtime, channel, names=()):
     """Yield one line of advice for each problem."""
+    label = _labeller(names)
     for node in silent:
-        yield "node %d does not answer: switch it on, or move it closer" % node
+        yield "%s does not answer: switch it on, or move it closer" % label(node)
     bad = [item for item in links if item[3] is not None and item[3] > LOSS_HIGH]
     strong = [item for item in bad if item[2] > LOUD_DBM]
     if len(strong) > len(bad) / 2:
@@ -96,8 +104,8 @@ def advice(links, silent, airtime, channel):
         )
     for sender, to, rssi, loss in bad:
         if rssi <= LOUD_DBM:
-            text = "node %d misses %d %% of the frames from node %d (%d dBm): move them closer"
-            yield text % (to, round(100 * loss), sender, rssi)
+            text = "%s misses %d %% of the frames from %s (%d dBm): move them closer"
+            yield text % (label(to), round(100 * loss), label(sender), rssi)
     if airtime > AIRTIME_HIGH:
         text = "the cluster uses %d %% of the channel: change values less often"
         yield text % (100 * airtime)
@@ -112,15 +120,16 @@ def lines(found):
     yield "the fastest rate that works here is '%(allows)s'; cluster.toml sets '%(rate)s'" % found
     yield ""
     by = {(sender, to): (rssi, loss) for sender, to, rssi, loss in found["links"]}
-    rows = [["", *("node %d" % node for node in found["nodes"])]]
+    label = _labeller(found.get("names", ()))
+    rows = [["", *map(label, found["nodes"])]]
     for to in found["nodes"]:
         cells = [_cell(by.get((sender, to)), sender == to) for sender in found["nodes"]]
-        rows.append(["received by node %d" % to, *cells])
+        rows.append(["received by " + label(to), *cells])
     yield from table(rows)
     yield ""
     relays = found.get("relays", ())
     for far, via in relays:
-        yield "node %d has no good link to the leader, and is served %s" % (far, via_text(via))
+        yield "%s has no good link to the leader, and is served via %s" % (label(far), label(via))
     yield from found["advice"] or ["all direct links are good" if relays else "all links are good"]
 
 

@@ -32,6 +32,13 @@ def flash(
     role: Annotated[
         Literal["node", "collector"], typer.Option(help="A collector bridges the nodes to a host.")
     ] = "node",
+    name: Annotated[
+        str | None, typer.Option(help="A name for the node, like shed: at most 16 bytes.")
+    ] = None,
+    vote: Annotated[
+        bool | None,
+        typer.Option("--vote/--no-vote", help="Use --no-vote for a board that sleeps."),
+    ] = None,
     image: Image = None,
     app: Annotated[
         pathlib.Path | None,
@@ -63,7 +70,7 @@ def flash(
         return
     chosen = ports.choose(port, every)
     with ConsoleReporter(yes) as reporter:
-        run = module.Flasher(cluster, reporter, image, role, app)
+        run = module.Flasher(cluster, reporter, image, role, app, name, vote)
         ok = run.run(chosen)
     # Id 0 is a collector, without which no app can have been pushed.
     if ok and app and 0 in [board.id for board in ClusterConfig.load(cluster).boards]:

@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import sys
@@ -10,7 +11,7 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.cluster_config import ClusterConfig, check_names, check_size
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.watch import invariant_report, line, quietly
 from raftnow.host_ui.watch import watch as show
@@ -24,6 +25,19 @@ Recording = Annotated[str, typer.Argument(help="A recording (a .raftlog file).")
 Plain = Annotated[bool, typer.Option("--plain", help="Print one line for each event.")]
 
 
+def _parse_nodes(text: str) -> tuple[int, list[str]]:
+    """Parse a number of nodes, or their names with commas between. Return (number, names)."""
+    is_number = re.fullmatch(r"-?[0-9]{1,9}", text)
+    names = [] if is_number else [name.strip() for name in text.split(",")]
+    count = len(names) or int(text)
+    try:
+        check_size(count)
+        check_names(dict(enumerate(names, 1)))
+    except ValueError as error:
+        fail("--nodes: %s" % error)
+    return count, names
+
+
 def _parse_link(text: str, nodes: int) -> list[int]:
     """Parse a link such as `1-3` between two of the nodes 1..`nodes`."""
     ends = text.split("-")
@@ -34,7 +48,9 @@ def _parse_link(text: str, nodes: int) -> list[int]:
 
 @group.command()
 def demo(
-    nodes: Annotated[int, typer.Option(min=1, max=20, help="The number of nodes.")] = 5,
+    nodes: Annotated[
+        str, typer.Option(help="The number of nodes, or their names, like fan,shed,porch.")
+    ] = "5",
     port: Annotated[int, typer.Option(help="The UDP port; 0 picks a free one.")] = 5310,
     seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
     app: Annotated[
@@ -74,15 +90,18 @@ def demo(
     modules = sources(app) if app else {}
     viewer = None if plain else import_viewer()
     gateway = gateway_settings_at(broker) if broker else {}
-    links = [_parse_link(text, nodes) for text in cut or ()]
-    running = make(nodes=nodes, port=port, app=modules, seed=seed or None, gateway=gateway)
+    count, names = _parse_nodes(nodes)
+    links = [_parse_link(text, count) for text in cut or ()]
+    running = make(
+        nodes=count, names=names, port=port, app=modules, seed=seed or None, gateway=gateway
+    )
     if row:
         running.world.row()
     for link in links:
         running.world.cut_link(*link)
     with running:
         cluster = running.cluster
-        progress("%d simulated nodes are running, at UDP port %d" % (nodes, cluster.port))
+        progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))
         raftnow = "raftnow" if shutil.which("raftnow") else sys.argv[0]
         progress("in another terminal, you can type: %s set lamp 1" % raftnow)
         if isinstance(running, BrokenDemo):

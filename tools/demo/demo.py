@@ -13,7 +13,7 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
@@ -22,6 +22,7 @@ from raftnow.tools.demo.app_output import AppOutput
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running
 from raftnow.tools.demo.world import LiveWorld
+from raftnow.tools.sim.world import mac_of
 
 STEP_S = 0.005
 
@@ -54,6 +55,7 @@ class Demo:
         file: Where to write the cluster file, through which other commands find the demo.
         tell: Called with each line of app output, and with errors.
         special: See tools.demo.world.LiveWorld.
+        names: The names of the first nodes, which `check_names` must have accepted.
         **settings: Passed to ClusterConfig.create.
 
     Raises:
@@ -69,6 +71,7 @@ class Demo:
         file: Path = CLUSTER_FILE,
         tell: Callable[[str], object] = lambda text: echo(text, sys.stderr),
         special: dict | None = None,
+        names: Sequence[str] = (),
         **settings,
     ):
         if is_running(file):
@@ -78,11 +81,12 @@ class Demo:
         self.cluster = ClusterConfig.create(
             "demo", range(1, nodes + 1), port=port, faults=True, **settings
         )
+        for node_id, name in enumerate([*names, *[""] * (nodes - len(names))], 1):
+            board = BoardEntry(mac_of(node_id).hex(), "node", node_id, is_ready=True, name=name)
+            self.cluster.boards.append(board)
         self._output = AppOutput(self.cluster.nodes, tell)
         self.world = LiveWorld(self.cluster, seed, self._output.add, special)
         self.world.own_app = app or {}
-        for node_id, node in self.world.nodes.items():
-            self.cluster.boards.append(BoardEntry(node.mac.hex(), "node", node_id, is_ready=True))
         file.parent.mkdir(parents=True, exist_ok=True)
         self.cluster.save(file)
         self._collector = SimulatedCollector(self.cluster, self.world, self._udp)

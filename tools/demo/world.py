@@ -26,7 +26,7 @@ CLICK_MS = 150  # a button stays pressed for at least this time
 STEP_MAX_MS = 50  # most real time simulated per call; on a slower host, simulated time lags
 FIRST_VALUES = dict.fromkeys(range(5), 0)  # what a demo without an app writes, to show something
 _RETRY_MS = 500
-_OWN = ("id", "voters")  # per-node settings
+_OWN = ("id", "voters", "name", "vote")  # per-node settings
 
 
 class LiveNode(SimulatedNode):
@@ -226,8 +226,11 @@ class LiveWorld(AppWorld):
     ):
         settings = cluster.node_config(cluster.nodes[0])
         for name in _OWN:
-            del settings[name]
+            settings.pop(name, None)
         self._special = special or {}
+        own = {node_id: cluster.own_settings(node_id) for node_id in cluster.nodes}
+        for node_id, (_, differences) in self._special.items():
+            own[node_id] = own.get(node_id, {}) | differences
         self.speed = 1.0
         self._followed_s: float | None = None  # the caller's clock at the last call of advance()
         # (node id, pin) -> token of the latest input.
@@ -236,7 +239,9 @@ class LiveWorld(AppWorld):
         # With a seed, all nodes start at once, so that only their random ranges decide who leads.
         spread_ms = BOOT_SPREAD_MS if seed is None else 0
         any_seed = Random().getrandbits(30) if seed is None else seed
-        super().__init__(on_output, any_seed, len(cluster.nodes), spread_ms, settings=settings)
+        super().__init__(
+            on_output, any_seed, len(cluster.nodes), spread_ms, settings=settings, own_settings=own
+        )
         self.sent = deque(maxlen=1)  # only the simulator's replay attacks need old frames
         self.air.station(OUTSIDER, cluster.channel)
         for node, random_range in zip(
@@ -263,10 +268,6 @@ class LiveWorld(AppWorld):
 
     def recorded(self, node):
         return node.running.replica  # a history would grow without bound
-
-    def _new_node(self, number, joined=False, **settings):
-        own = self._special.get(number, (None, {}))[1]
-        return super()._new_node(number, joined, **settings, **own)
 
     # Time
 

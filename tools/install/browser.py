@@ -83,13 +83,15 @@ class Installer:
         FILE.write_text(text)
         return _run_and_report(lambda: ClusterConfig.load(FILE))
 
-    def install(self, role, gateway, source):
+    def install(self, role, gateway, source, name="", sleeps=False):
         """Flash the board at the selected port, and add it to the cluster.
 
         Args:
             role: "node" or "collector".
             gateway: The cluster file's [gateway] table, as JSON.
             source: The app's source code, or "" for no app.
+            name: The node's name, or "" to keep the one that it has.
+            sleeps: True to set `vote = false`. Otherwise the node keeps its setting.
         """
 
         def run():
@@ -99,7 +101,10 @@ class Installer:
             APP_FILE.write_text(source)
             app = APP_FILE if source.strip() else None
             reporter = BrowserReporter()
-            if not BrowserFlasher(FILE, reporter, None, role, app).run([Port(webserial.NAME)]):
+            own = (name.strip() or None, False if sleeps else None) if role == flash.NODE else ()
+            if not BrowserFlasher(FILE, reporter, None, role, app, *own).run(
+                [Port(webserial.NAME)]
+            ):
                 raise BoardError(reporter.last)
 
         return _run_and_report(run)

@@ -122,8 +122,8 @@ function show({ error, name, boards, file, saved, ...more }) {
   if (saved) offer($("saved").querySelector("a"), new Blob([python.FS.readFile(saved)]));
 }
 
-function member({ id, role, chip, is_ready }) {
-  const what = role === "node" ? `Node ${id}` : "Collector";
+function member({ id, role, chip, is_ready, name, vote }) {
+  const what = role === "node" ? (name || `Node ${id}`) + (vote ? "" : " (no vote)") : "Collector";
   return make("li", { title: chip, className: is_ready ? "good" : "warn" }, `${what} ${is_ready ? "✓" : "is not ready"}`);
 }
 
@@ -163,6 +163,8 @@ $("gateway").onsubmit = () => false;
 
 // Flashing a board.
 
+$("role").onchange = () => ($("own").hidden = $("role").value !== "node");
+
 $("go").onclick = async () => {
   set($("result"), { textContent: "", className: "" });
   set($("error"), { textContent: "", hidden: true });
@@ -179,7 +181,9 @@ $("go").onclick = async () => {
   const typed = { ...gateway, ...Object.fromEntries(new FormData($("gateway"))) };
   const filled = Object.entries(typed).filter(([, value]) => $("with-gateway").checked && value !== "");
   const gatewayJson = JSON.stringify(Object.fromEntries(filled));
-  const isUp = await ask("install", $("role").value, gatewayJson, $("with-app").checked ? $("source").value : "");
+  const source = $("with-app").checked ? $("source").value : "";
+  const isUp = await ask("install", $("role").value, gatewayJson, source, $("node-name").value, $("sleeps").checked);
+  if (isUp) [$("node-name").value, $("sleeps").checked] = ["", false]; // for the next board
   $("written").hidden = true;
   $("written").removeAttribute("value"); // indeterminate until the next progress report
   if (isUp) set($("result"), { textContent: UP, className: "good" });

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
+from raftnow.host_ui.client.cluster_config import check_size
 from raftnow.raft.message import (
     CANDIDATE,
     COMMAND,
@@ -177,6 +178,7 @@ class ScenarioRunner(ScenarioOutput):
         words set a node config option, or `seed`, `boot_spread_ms` (0: all boot at once),
         `drift_ppm` (0: no clock drift) or `mhz` (work takes as long as on such an ESP32).
         """
+        check_size(count)
         joined = "blank" not in words[:1]
         settings = dict(_setting(word) for word in words[0 if joined else 1 :])
         given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}

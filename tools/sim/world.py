@@ -55,6 +55,7 @@ class World(Actions):
         replay: The command that a Violation reports for reproducing the run.
         timing: The timing model; with None, processing takes no time.
         voters: The number of initial voters. The remaining nodes join the cluster.
+        own_settings: {node id: additional config values for that node}.
     """
 
     checks_class = Checks  # tools.demo has a world without checks
@@ -71,7 +72,9 @@ class World(Actions):
         replay: str | None = None,
         timing: Timing | None = None,
         voters: int = VOTERS_MAX,
+        own_settings: dict[int, dict[str, Any]] | None = None,
     ):
+        self._own_settings = own_settings or {}
         self.seed = seed
         self.timing = timing
         self.now_us = 0
@@ -101,7 +104,7 @@ class World(Actions):
         self._settings = {
             "cluster": CLUSTER,
             "secret": SECRET_HEX,
-            "voters": [[node_id, 1, chip_of(_mac(node_id))] for node_id in range(1, voters + 1)],
+            "voters": [[node_id, 1, chip_of(mac_of(node_id))] for node_id in range(1, voters + 1)],
             **(settings or {}),
         }
         for node_id in range(1, voters + 1):
@@ -117,9 +120,9 @@ class World(Actions):
         return SimulatedNode
 
     def _new_node(self, number, joined=False, **settings):
-        mac = _mac(number)
+        mac = mac_of(number)
         node_class = self.node_class(number)
-        config = node_class.config_class({**self._settings, "id": number, **settings})
+        config = node_class.config_class(self.config_of(number) | settings)
         drift = self.random.randint(-self.drift_ppm, self.drift_ppm)
         node = node_class(self, config, mac, drift, joined)
         self.nodes[number] = self.by_mac[mac] = node
@@ -163,7 +166,7 @@ class World(Actions):
 
     def config_of(self, node_id):
         """Return the contents of /config.json on node `node_id`, as a dict."""
-        return {**self._settings, "id": node_id}
+        return {**self._settings, "id": node_id, **self._own_settings.get(node_id, {})}
 
     def alive(self) -> list[SimulatedNode]:
         """Return the running nodes."""
@@ -394,5 +397,5 @@ class World(Actions):
         self._hash.update(pack("<Q", self.now_us) + b"heard" + ids)
 
 
-def _mac(number):
+def mac_of(number):
     return b"\x02raft" + bytes([number])

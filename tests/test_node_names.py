@@ -1,0 +1,61 @@
+"""Node names on a host: how they are given, and where they are shown."""
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.scene import SceneBuilder
+from raftnow.tools.boards import radio, status
+from raftnow.tools.cli import main as cli
+from tests.demo_cluster import DemoCluster
+
+NAMES = ["house", "shed", "gate"]
+
+
+def test_status_radio_and_the_views_show_names():
+    model = Model()
+    with DemoCluster(3, names=NAMES) as demo:
+        demo.world.row()
+        demo.sleep(3)
+        text = "\n".join(status.lines(status.collect(demo.cluster)))
+        assert "house leads" in text and "3 gate" in text and "via shed" in text
+        text = "\n".join(radio.lines(radio.listen(demo.cluster, 1.5)))
+        assert "received by shed" in text and "gate has no good link" in text and "via shed" in text
+        with Link.to(demo.cluster, lambda received: model.take((received,))) as link:
+            link.run(lambda: False, 2)
+            scene = SceneBuilder().show(model, link.now_ms())
+    assert [node.name for _, node in sorted(scene.nodes.items())] == NAMES
+    assert scene.nodes[3].word.endswith("via shed")
+    assert "shed is online" in [event.text for event in model.events]
+
+
+def test_status_takes_the_name_of_a_dead_node_from_the_cluster_file():
+    with DemoCluster(3, names=NAMES) as demo:
+        demo.kill(3)
+        assert "gate, a voter, is silent" in "\n".join(
+            status.lines(status.collect(demo.cluster, 1))
+        )
+
+
+@pytest.mark.parametrize(
+    ("nodes", "error"),
+    [
+        ("fan,fan", "cannot both have the name 'fan'"),
+        ("fan,,shed", "1 to 16 bytes"),
+        ("1,2", "looks like a node's id"),
+        ("0", "1 to 20 nodes"),
+        ("21", "1 to 20 nodes"),
+    ],
+)
+def test_demo_rejects_bad_nodes(nodes, error):
+    result = CliRunner().invoke(cli.app, ["demo", "--plain", "--nodes", nodes])
+    assert result.exit_code != 0 and error in result.output + str(result.exception)
+
+
+def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):
+    boards = [BoardEntry("0123456789a%d" % n, "node", n, name="shed") for n in (1, 2)]
+    ClusterConfig.create("garden", [1, 2], boards=boards).save(tmp_path / "cluster.toml")
+    with pytest.raises(ClusterError, match="nodes 1 and 2 cannot both have the name 'shed'"):
+        ClusterConfig.load(tmp_path / "cluster.toml")
