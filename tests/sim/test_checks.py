@@ -250,7 +250,7 @@ def test_caught_a_snapshot_that_lacks_values(monkeypatch):
 
     def forgetful(state_machine, snapshot_data):
         restore(state_machine, snapshot_data)
-        state_machine.apply(set_command(0, 0))
+        KeyValueStore.apply(state_machine, set_command(0, 0))  # unseen by the simulator
 
     monkeypatch.setattr(KeyValueStore, "restore", forgetful)
     caught("store", small_logs, 3)
