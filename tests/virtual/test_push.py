@@ -50,7 +50,7 @@ async def main(cluster):
     while True:
         try:
             with open("log.txt", "ab") as file:
-                file.write(bytes(4000))  # a longer write could count as blocking
+                file.write(bytes(20000))
         except OSError:
             print("FULL")
             if cluster.node.id == 1:
