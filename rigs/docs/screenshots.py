@@ -132,6 +132,6 @@ def the_radio_is_cut(window):
 def shown(window, key):
     """Return the table cells of one key, for each node."""
     keys = window.model.keys()
-    row = keys.index(key) if key in keys else -1
+    row = keys.index(str(key)) if str(key) in keys else -1
     items = [window.store.item(row, column) for column in range(len(window.model.nodes))]
     return [item and item.text() for item in items]
