@@ -78,6 +78,7 @@ class Table(QTableWidget):
         self.setSelectionMode(QAbstractItemView.SelectionMode.NoSelection)
         self.setHorizontalScrollMode(QAbstractItemView.ScrollMode.ScrollPerPixel)
         self.setTextElideMode(Qt.TextElideMode.ElideNone)
+        not_null(self.horizontalHeader()).setTextElideMode(Qt.TextElideMode.ElideRight)  # names
         not_null(self.horizontalHeader()).setSectionResizeMode(widths)
         not_null(self.verticalHeader()).setSectionResizeMode(QHeaderView.ResizeMode.Fixed)
         self.cellClicked.connect(self.chosen)

@@ -170,6 +170,18 @@ def test_online_is_right_on_all_nodes_within_its_bound_and_stays_right():
     assert {(True, False, False), (False, True, False), (False, True, True)} <= cases
 
 
+def test_returned_node_is_online_within_the_bound_although_no_timer_runs():
+    testbed = testbeds.bootstrapped()
+    gone = testbed.other_than()
+    observer = testbed[testbed.other_than(gone)]
+    testbed[gone].off()
+    testbed.run(ONLINE_BOUND_MS)
+    assert gone not in online_at(observer)
+    testbed.boot(gone)
+    testbed.run(ONLINE_BOUND_MS)
+    assert gone in online_at(observer)
+
+
 def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
     testbed = started({})
     testbed[5].off()
