@@ -1,10 +1,13 @@
 """A sensor with hot standby: one node measures for all, and another takes over if it fails.
 
-The leader measures, and writes the value to the store.
+The holder of a lock measures. It writes with `lock=`, so a write that is delayed cannot overwrite
+those of the next holder.
 """
 
 import asyncio
 import time
+
+import raftnow
 
 PERIOD_S = 1
 
@@ -16,7 +19,13 @@ def measure():
 
 async def main(cluster):
     while True:
-        if cluster.leader == cluster.node:
-            await cluster.set("temperature", measure())
-            await cluster.add("measurements")
-        await asyncio.sleep(PERIOD_S)
+        try:
+            async with cluster.lock("sensor") as lock:
+                print("measuring")
+                while True:
+                    count = await cluster.get("measurements", 0)
+                    values = {"temperature": measure(), "measurements": count + 1}
+                    await cluster.update(values, lock=lock)
+                    await asyncio.sleep(PERIOD_S)
+        except (raftnow.LockLost, raftnow.Unavailable, raftnow.Indeterminate):
+            print("standing by")

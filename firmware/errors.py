@@ -28,6 +28,13 @@ class StoreFull(Rejected):
     """The write needs more space than the store has left. Nothing was changed."""
 
 
+class LockLost(Error):
+    """The lock could not be renewed in time, so the body of `async with` was cancelled.
+
+    `update(..., lock=lock)` also raises it, and has then changed nothing.
+    """
+
+
 def raise_unless_committed(code: int) -> None:
     """Raise the exception for the result `code` of a read or a write, unless it is COMMITTED."""
     if code == codes.COMMITTED:
@@ -37,6 +44,8 @@ def raise_unless_committed(code: int) -> None:
         kind, code = Indeterminate, codes.INDETERMINATE
     elif code == codes.NO_LEADER or code == codes.BUSY:
         kind = Unavailable
+    elif code == codes.NOT_HELD:
+        kind = LockLost
     else:
         kind = StoreFull if code == codes.FULL else Rejected
     raise kind(RESULT_TEXTS[code].split(": ", 1)[1])  # the class says what the prefix does

@@ -16,6 +16,10 @@ from raftnow.raft.message import LINEARIZABLE, identity
 from raftnow.raft.proposals import PendingCommand, Proposals
 from raftnow.raft.reads import ReadQueue
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.leases import Leases
+
 
 class Replica:
     """The core with its state machine, its pending requests and its clocks.
@@ -29,7 +33,14 @@ class Replica:
     Attributes:
         started_ms: When the driver was started.
         names: {node id: its name, or "" if it has none}, of this node and from the others' HELLOs.
+        generation: The cluster's generation (firmware.membership.recovery).
+        ephemeral_s: The TTL of this node's ephemeral keys.
+        leases: The firmware.leases.Leases, or None until `load_leases` is called.
     """
+
+    generation = 1
+    ephemeral_s = 5
+    leases: "Leases | None" = None
 
     def __init__(
         self, raft: Raft, state_machine, now_ms: Callable[[], int], wake: Callable[[], None]
@@ -60,6 +71,14 @@ class Replica:
         if node_id not in self.names and self.is_online(node_id):
             self.raft.note_unknown_peer(node_id)  # the next tick of `Joining` asks
         return self.names.get(node_id, "")
+
+    def load_leases(self) -> "Leases":
+        """Return `leases`. A cluster without locks and ephemeral keys needs no memory for them."""
+        if self.leases is None:
+            from raftnow.firmware.leases import Leases
+
+            self.leases = Leases(self)
+        return self.leases
 
     def propose(
         self, command: bytes, answer: Callable[[int, int, int, int], object], fence: bytes = b""

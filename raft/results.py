@@ -13,6 +13,8 @@ RESULT_TEXTS = {
     message.FENCED: "rejected: the write depends on cluster metadata that has changed",
     message.NO_SESSION: "rejected: the session has expired, the change was not applied",
     message.BAD_COMMAND: "rejected: the state machine does not know this command",
+    message.NOT_OWNER: "rejected: the key is ephemeral, and only the app that set it can change it",
+    message.NOT_HELD: "rejected: the lock is no longer held",
     message.OVERFLOW: "rejected: the sum does not fit into 32 bits",
     message.MISMATCH: "rejected: compare-and-set failed, the current value is different",
     message.NOT_AN_INTEGER: "rejected: the key does not hold an integer",

@@ -9,12 +9,30 @@ browser, so it must not import anything that only a host has.
 """
 
 __version__ = "0.1.0"
-__all__ = ["Cluster", "Error", "Indeterminate", "Node", "Rejected", "StoreFull", "Unavailable"]
+__all__ = [
+    "Cluster",
+    "Error",
+    "Indeterminate",
+    "Lock",
+    "LockLost",
+    "Node",
+    "Rejected",
+    "StoreFull",
+    "Unavailable",
+]
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.cluster import Cluster, Node
-    from raftnow.firmware.errors import Error, Indeterminate, Rejected, StoreFull, Unavailable
+    from raftnow.firmware.errors import (
+        Error,
+        Indeterminate,
+        LockLost,
+        Rejected,
+        StoreFull,
+        Unavailable,
+    )
+    from raftnow.firmware.lock import Lock
 
 try:
     from raftnow import raft  # noqa: F401
@@ -29,5 +47,5 @@ def __getattr__(name: str):
     """Import a public name on first use, so that commands and nodes without an app load less."""
     if name not in __all__:
         raise AttributeError("module 'raftnow' has no attribute '%s'" % name)
-    module = "cluster" if name in ("Cluster", "Node") else "errors"
+    module = {"Cluster": "cluster", "Node": "cluster", "Lock": "lock"}.get(name, "errors")
     return getattr(__import__("raftnow.firmware." + module, None, None, [name]), name)

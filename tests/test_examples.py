@@ -100,3 +100,86 @@ def test_rainbow_visits_every_node():
     with started("rainbow") as sim:
         for node in sim.nodes:
             sim.run_until(lambda node=node: any(map(any, node.pixels(5))), timeout=3)
+
+
+def pumping(sim):
+    return [node for node in sim.nodes if node.pin(5)]
+
+
+def test_one_pump_runs_at_a_time():
+    with started("pump") as sim:
+        sim.always(lambda: len(pumping(sim)) <= 1)
+        for fault in (sim.kill, lambda node: sim.partition([node])):
+            [holder] = pumping(sim)
+            fault(holder)
+            sim.run_until(lambda holder=holder: pumping(sim) not in ([], [holder]), timeout=3)
+            sim.heal()
+            sim.restart(holder)
+            sim.run(1)
+        sim.chaos(10)
+        sim.run_until(lambda: pumping(sim))
+
+
+def test_pump_keeps_running_when_another_node_dies_as_the_leader():
+    with started("pump", nodes=5) as sim:
+        while pumping(sim) == [sim.leader]:
+            sim.restart(sim.leader)
+            sim.run_until(lambda: sim.leader and pumping(sim))
+        [holder] = pumping(sim)
+        sim.always(lambda: pumping(sim) == [holder])
+        sim.kill(sim.leader)
+        sim.run(3)
+
+
+def test_standby_takes_over_and_the_count_never_goes_down():
+    with started("standby") as sim:
+        counts = [0]
+
+        def is_rising():
+            counts.append(sim.get("measurements", 0))
+            return counts[-1] >= counts[-2]
+
+        sim.always(is_rising)
+        sim.chaos(5)
+        for node in sim.nodes:
+            sim.kill(node)
+            before = sim.get("measurements", 0)
+            sim.run_until(lambda before=before: sim.get("measurements", 0) > before + 1)
+            sim.restart(node)
+
+
+ENDS = """
+import asyncio
+from machine import Pin
+
+async def hold(cluster):
+    await cluster.set("here", 1, ephemeral=True)
+    await cluster.lock("leaked", ttl=60).__aenter__()
+    async with cluster.lock("pump", ttl=60):
+        try:
+            Pin(5, Pin.OUT).on()
+            await asyncio.Event().wait()
+        finally:
+            Pin(5, Pin.OUT).off()
+
+async def main(cluster):
+    if cluster.node.id == 1:
+        asyncio.create_task(hold(cluster))
+        await asyncio.sleep(2)
+        %s
+    await asyncio.sleep(1.5)
+    async with cluster.lock("pump"), cluster.lock("leaked"):
+        Pin(5, Pin.OUT).on()
+        await asyncio.Event().wait()
+"""
+
+
+@pytest.mark.parametrize("ending", ["1 / 0", "raise SystemExit", "__import__('time').sleep(5)"])
+def test_leases_end_with_their_app_long_before_the_ttl(tmp_path, ending):
+    (tmp_path / "app.py").write_text(ENDS % ending)
+    with Simulation(tmp_path / "app.py", allow=BaseException) as sim:
+        sim.always(lambda: len(pumping(sim)) <= 1)
+        sim.run(1.9)
+        assert pumping(sim) == [sim.node(1)] and sim.get("here")
+        sim.run_until(lambda: pumping(sim) not in ([], [sim.node(1)]), timeout=2)
+        assert sim.get("here") is None

@@ -18,8 +18,8 @@ This module neither uses hardware nor drives the event loop. A `Platform` does b
 
 import asyncio
 
-from raftnow.firmware.cluster import Cluster
-from raftnow.firmware.errors import Indeterminate, Unavailable
+from raftnow.firmware.cluster import Cluster, end_leases
+from raftnow.firmware.errors import Indeterminate, LockLost, Unavailable
 from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import const
 
@@ -32,7 +32,7 @@ POWER_FUNCTIONS = ("deepsleep", "lightsleep", "sleep", "bootloader")
 
 _ADVICE = {BLOCKED: "use await asyncio.sleep", MEMORY_EXCEEDED: "it may use 40 KB"}
 # These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
-_OUTAGES = (Unavailable, Indeterminate)
+_OUTAGES = (Unavailable, Indeterminate, LockLost)
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
 _BACKOFF_MAX_MS = const(60_000)
 _STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
@@ -199,6 +199,7 @@ class Run:
         """Drop what is left of the app. Return False if its memory could not be reclaimed."""
         self._cancel()  # detach the tasks from events that the node's loop may still set
         self._tasks = []
+        end_leases(self.cluster)
         return self._platform.close()
 
 

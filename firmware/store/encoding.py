@@ -1,7 +1,9 @@
 """Validation and encoding of the store's keys and values.
 
 A key is 1 to 32 bytes of UTF-8. Keys that begin with a byte from `RESERVED` to 0xFE, which UTF-8
-never uses, are reserved for the firmware. No key contains 0xFF.
+never uses, are reserved for the firmware. No key contains 0xFF. Two kinds of them are in use, and
+their value is a key lease (firmware/leases.py), as bytes: `LOCK` followed by the name of a lock,
+and `OWNER_OF` followed by an ephemeral key.
 
 A value begins with a tag byte:
 
@@ -31,7 +33,8 @@ if TYPE_CHECKING:
 
 KEY_MAX_BYTES = const(32)
 VALUE_MAX_BYTES = const(128)
-RESERVED = b"\xf8"
+RESERVED = LOCK = b"\xf8"
+OWNER_OF = b"\xf9"
 ABSENT = b"\xff"
 
 _ZERO = const(129)
@@ -164,9 +167,10 @@ def value_end(data: "Bytes", at: int) -> int:
 
 def key_end(data: "Bytes", at: int) -> int:
     """Return the offset after the key of the record at `at`. Raise ValueError if malformed."""
-    if at < len(data) and 1 <= data[at] <= KEY_MAX_BYTES:
+    if at + 1 < len(data):
         end = at + 1 + data[at]
-        if end <= len(data) and _is_utf8(data[at + 1 : end]):
+        begin = at + 2 if LOCK[0] <= data[at + 1] <= OWNER_OF[0] else at + 1
+        if 1 <= end - begin <= KEY_MAX_BYTES and end <= len(data) and _is_utf8(data[begin:end]):
             return end
     raise ValueError("malformed key at byte %d" % at)
 

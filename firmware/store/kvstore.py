@@ -11,6 +11,13 @@ operation as u8, and a record:
 
 Clauses are in ascending key order, and a key occurs once. The exception is a SET after the EXPECT
 of the same key, which is a compare-and-set: its key is left out, and has the length 0.
+
+The key of a lease is changed only by a compare-and-set that is a command of its own. An ephemeral
+key and its lease are deleted together. To change an ephemeral key, a command needs a header, which
+is an operation and a lease. That must be the key's lease, or a newer one of the same node:
+
+    4  AS_OWNER      the command may change the ephemeral keys of this lease
+    5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
 """
 
 from array import array
@@ -20,6 +27,8 @@ from struct import pack
 from raftnow.firmware.store.change_log import ChangeLog
 from raftnow.firmware.store.encoding import (
     ABSENT,
+    LOCK,
+    OWNER_OF,
     RESERVED,
     are_equal,
     decode_records,
@@ -36,6 +45,8 @@ from raftnow.raft.message import (
     FULL,
     MISMATCH,
     NOT_AN_INTEGER,
+    NOT_HELD,
+    NOT_OWNER,
     OVERFLOW,
     const,
 )
@@ -51,6 +62,11 @@ if TYPE_CHECKING:
 SET = const(1)
 ADD = const(2)
 EXPECT = const(3)
+AS_OWNER = const(4)
+AS_EPHEMERAL = const(5)
+
+LEASE_SIZE = const(12)
+OWNER_SIZE = const(3)  # a lease begins with the identity of its node
 
 BYTES_MAX = const(4500)  # 281 keys of ten letters, each with any integer
 BYTES_PER_KEY = const(9)  # limits the number of keys, and so the size of the index
@@ -89,7 +105,22 @@ def add_command(key: "Key", delta: int) -> bytes:
 
 def cas_command(key: "Key", expected: "Value | None", value: "Value | None") -> bytes:
     """Encode a compare-and-set: the same as `update_command({key: value}, {key: expected})`."""
-    return _checked(_clause(EXPECT, encode_key(key), expected) + _clause(SET, b"", value))
+    return swap_command(encode_key(key), expected, value)
+
+
+def swap_command(key: bytes, expected: "Value | None", value: "Value | None") -> bytes:
+    """Encode a compare-and-set of an encoded key, which may be that of a lease."""
+    return _checked(_clause(EXPECT, key, expected) + _clause(SET, b"", value))
+
+
+def with_header(op: int, lease: bytes, command: bytes) -> bytes:
+    """Add the header AS_OWNER or AS_EPHEMERAL to `command`."""
+    return _checked(pack("B", op) + lease + command)
+
+
+def while_held(key: bytes, lease: bytes, command: bytes) -> bytes:
+    """Make an update depend on the lock with the encoded `key` having `lease`."""
+    return _checked(command + _clause(EXPECT, key, lease))
 
 
 def update_command(
@@ -144,6 +175,8 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
     clauses = []
     at, size, op, key = 0, len(command), 0, b""
     try:
+        if AS_OWNER <= command[0] <= AS_EPHEMERAL:
+            at = 1 + LEASE_SIZE
         while at < size:
             previous_op, op = op, command[at]
             if previous_op == EXPECT and op == SET and command[at + 1] == 0:
@@ -160,10 +193,18 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
                     return None
             elif op != SET and op != EXPECT:
                 return None
+            if key >= RESERVED and op != EXPECT:
+                is_swap = len(clauses) == 1 and clauses[0][1] == key and at == size
+                if not is_swap or value != ABSENT and not _is_lease(value):
+                    return None
             clauses.append((op, key, value))
     except (IndexError, ValueError):
         return None
     return clauses or None
+
+
+def _is_lease(value: "bytes | bytearray") -> bool:
+    return value == encode_value(bytes(value[-LEASE_SIZE:])) and len(value) == 2 + LEASE_SIZE
 
 
 class KeyValueStore:
@@ -236,6 +277,25 @@ class KeyValueStore:
             end = bytes(buffer[at + 1 : at + 1 + buffer[at]])
         return bytes(buffer[begin:at]), end
 
+    def has_leases(self, kind: bytes = LOCK) -> bool:
+        """Return True if there is any lease, or with `OWNER_OF`, any ephemeral key."""
+        return len(self.buffer) > 0 and self.buffer[self._offsets[-2] + 1] >= kind[0]
+
+    def lease_records(self) -> bytearray:
+        """Return the records of all leases: a cheap way to tell whether `leases` has changed."""
+        return self.buffer[self._offsets[self._find(RESERVED) if self.has_leases() else -1] :]
+
+    def leases(self) -> dict[bytes, bytes]:
+        """Return {encoded key: lease} of all locks and ephemeral keys."""
+        records, at, found = bytes(self.lease_records()), 0, {}
+        while at < len(records):
+            middle = at + 1 + records[at]
+            end = value_end(records, middle)
+            if _is_lease(records[middle:end]):
+                found[records[at + 1 : middle]] = records[end - LEASE_SIZE : end]
+            at = end
+        return found
+
     @property
     def revision(self) -> int:
         """A number that grows whenever a key changes. It is local to this node and this boot."""
@@ -264,19 +324,22 @@ class KeyValueStore:
 
         Returns:
             COMMITTED, or the reason why nothing changed: BAD_COMMAND, MISMATCH, NOT_AN_INTEGER,
-                OVERFLOW or FULL.
+                OVERFLOW, FULL, NOT_OWNER or NOT_HELD.
         """
         clauses = parse(command)
         if clauses is None:
             return BAD_COMMAND
         self.output = 0
+        if command[0] == AS_EPHEMERAL or self.has_leases(OWNER_OF):
+            if not self._add_lease_clauses(command, clauses):
+                return NOT_OWNER
         writes = []
         size, count = len(self.buffer), len(self._offsets) - 1
         for op, key, value in clauses:
             position, present = self._look_up(key)
             if op == EXPECT:
                 if not are_equal(present, value):
-                    return MISMATCH
+                    return NOT_HELD if key[0] == LOCK[0] and value != ABSENT else MISMATCH
                 continue
             if op == ADD:
                 total = 0 if present == ABSENT else decode_value(present)
@@ -302,6 +365,26 @@ class KeyValueStore:
             self._replace(position if len(writes) == 1 else self._find(key), replaced, record)
             self.change_log.add(key)
         return COMMITTED
+
+    def _add_lease_clauses(self, command: bytes, clauses: "list[tuple[int, bytes, bytes]]") -> bool:
+        """Append the clauses that keep ephemeral keys and their leases together.
+
+        Returns:
+            False if `command` changes an ephemeral key that is not its own.
+        """
+        lease = bytes(command[1 : 1 + LEASE_SIZE]) if command[0] >= AS_OWNER else b""
+        for op, key, value in clauses[:]:
+            if op != EXPECT and key < RESERVED:
+                held = bytes(self._look_up(OWNER_OF + key)[1][2:])
+                if held and (lease[:OWNER_SIZE] != held[:OWNER_SIZE] or lease < held):
+                    return False
+                if value == ABSENT:
+                    clauses.append((SET, OWNER_OF + key, ABSENT))
+                elif command[0] == AS_EPHEMERAL:
+                    clauses.append((SET, OWNER_OF + key, encode_value(lease)))
+            elif op == SET and key[0] == OWNER_OF[0] and value == ABSENT:
+                clauses.append((SET, key[1:], ABSENT))
+        return True
 
     def _find(self, key: bytes) -> int:
         """Return the position of the first record whose key is not below `key`."""

@@ -36,7 +36,7 @@ _TOP = _Table(
 )
 _SETTINGS = _Table(
     "under [settings]",
-    _types(int, "button led watchdog_s cpu_mhz txpower bytes_max")
+    _types(int, "button led watchdog_s cpu_mhz txpower bytes_max ephemeral_s")
     | _types(bool, "led_low relay")
     | {
         name: type(one.default)

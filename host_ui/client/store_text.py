@@ -3,9 +3,11 @@
 import contextlib
 import json
 
-from raftnow.firmware.store.encoding import decode_value, encode_key
+from raftnow.firmware.leases import owner_of
+from raftnow.firmware.store.encoding import LOCK, OWNER_OF, RESERVED, decode_value, encode_key
 from raftnow.firmware.store.kvstore import (
     ADD,
+    AS_EPHEMERAL,
     EXPECT,
     SET,
     KeyValueStore,
@@ -57,6 +59,21 @@ def contents(store: KeyValueStore) -> dict[Key, Value]:
     return dict(store.items())
 
 
+def lock_holders(store: KeyValueStore) -> dict[str, int]:
+    """Return {name: id of the node that holds it} of all locks."""
+    return _owners(store, LOCK)
+
+
+def ephemeral_owners(store: KeyValueStore) -> dict[Key, int]:
+    """Return {key: id of the node that owns it} of all ephemeral keys."""
+    return _owners(store, OWNER_OF)
+
+
+def _owners(store: KeyValueStore, kind: bytes) -> dict[str, int]:
+    leases = store.leases().items()
+    return {key[1:].decode(): owner_of(lease) & 0xFF for key, lease in leases if key[:1] == kind}
+
+
 def is_same(one: Value, other: Value) -> bool:
     """Return True if both have the same type and value. `==` does not tell 1 from 1.0 or True."""
     return type(one) is type(other) and one == other
@@ -80,18 +97,23 @@ def commands_of(kind, data):
         at += 1 + data[at]
 
 
+def decode_key(key: bytes) -> Key:
+    """Decode the key of a clause. The reserved byte of a lease's key becomes a lone surrogate."""
+    return key.decode(errors="surrogateescape")
+
+
 def parsed_command(command: bytes) -> tuple[str, Key | None, tuple] | None:
     """Decode a command; None if it is malformed.
 
     Returns:
         (one of CHANGES, key, values) if one of those encodes it, otherwise
-        ("update", None, (changes, expect)).
+        ("update", None, (changes, expect)). The key of a lease begins with a lone surrogate.
     """
     clauses = parse(command)
     if clauses is None:
         return None
-    changes = {key.decode(): decode_value(value) for op, key, value in clauses if op != EXPECT}
-    expect = {key.decode(): decode_value(value) for op, key, value in clauses if op == EXPECT}
+    changes = {decode_key(key): decode_value(value) for op, key, value in clauses if op != EXPECT}
+    expect = {decode_key(key): decode_value(value) for op, key, value in clauses if op == EXPECT}
     if len(changes) != 1 or not expect.keys() <= changes.keys():
         return "update", None, (changes, expect)
     [(key, value)] = changes.items()
@@ -107,9 +129,21 @@ def command_text(command: bytes) -> str:
     clauses = parse(command)
     if clauses is None:
         return "command " + bytes(command).hex()
+    if clauses[-1][0] == SET and clauses[-1][1] >= RESERVED:
+        _, key, lease = clauses[-1]
+        what = "%s %s" % (
+            "lock" if key[:1] == LOCK else "ephemeral key",
+            key_text(key[1:].decode()),
+        )
+        if decode_value(lease) is None:
+            return "release " + what
+        return "node %d acquires %s" % (owner_of(lease[2:]) & 0xFF, what)
     is_one_key = len({key for _, key, _ in clauses}) == 1 and clauses[-1][0] == SET
     changes, conditions = [], []
     for op, encoded_key, encoded_value in clauses:
+        if encoded_key >= RESERVED:
+            conditions.append("lock %s is held" % key_text(encoded_key[1:].decode()))
+            continue
         key, value = key_text(encoded_key.decode()), decode_value(encoded_value)
         if op == EXPECT:
             conditions.append("%s is %s" % ("it" if is_one_key else key, value_text(value)))
@@ -120,6 +154,7 @@ def command_text(command: bytes) -> str:
         else:
             changes.append("set %s to %s" % (key, value_text(value)))
     text = " and ".join(changes) or "change nothing"
+    text += " (ephemeral)" if command[0] == AS_EPHEMERAL else ""
     return text + (" if " + " and ".join(conditions) if conditions else "")
 
 

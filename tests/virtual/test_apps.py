@@ -76,17 +76,23 @@ class ClusterWithApp(VirtualCluster):
         assert command.state == "committed", command.text
 
 
-def test_only_a_leader_with_a_majority_switches_the_output():
-    source = (EXAMPLES / "failover.py").read_text() + REPORTS % "now = Pin(OUTPUT).value()"
+def test_only_the_holder_of_the_lock_switches_the_output():
+    source = (EXAMPLES / "pump.py").read_text() + REPORTS % "now = Pin(OUTPUT).value()"
     with ClusterWithApp(source) as running:
-        leader = running.leader()
         nodes = list(running.cluster.nodes)
-        eventually(lambda: [running.now(n) for n in nodes] == ["01"[n == leader] for n in nodes])
-        running.boards.air.partition([[running.board(leader)]])
-        eventually(lambda: running.now(leader) == "0")
-        rest = [node for node in nodes if node != leader]
-        eventually(lambda: sorted(running.now(node) for node in rest) == ["0", "1"])
-        lone = next(node for node in rest if running.now(node) == "1")
+
+        holders = []
+
+        def has_one_holder(candidates):
+            holders[:] = [node for node in nodes if running.now(node) == "1"]
+            return len(holders) == 1 and holders[0] in candidates
+
+        eventually(lambda: has_one_holder(nodes))
+        [first] = holders
+        running.boards.air.partition([[running.board(first)]])
+        rest = [node for node in nodes if node != first]
+        eventually(lambda: has_one_holder(rest))
+        [lone] = holders
         running.boards.kill(running.board(next(node for node in rest if node != lone)))
         eventually(lambda: running.now(lone) == "0")
 
@@ -119,10 +125,11 @@ def test_standby_resumes_measuring_when_the_active_node_fails():
     with ClusterWithApp(
         source + REPORTS % "now = await cluster.get('measurements', 0, stale=True)"
     ) as running:
-        leader = running.leader()
-        other = next(node for node in running.cluster.nodes if node != leader)
-        eventually(lambda: int(running.now(other) or 0) >= 3)
-        running.boards.kill(running.board(leader))
+        nodes = running.cluster.nodes
+        eventually(lambda: all(int(running.now(node) or 0) >= 3 for node in nodes))
+        active = next(node for node in nodes if "measuring" in running.console(node))
+        other = next(node for node in nodes if node != active)
+        running.boards.kill(running.board(active))
         before = int(running.now(other))
         eventually(lambda: int(running.now(other)) >= before + 5)
 

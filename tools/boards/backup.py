@@ -4,6 +4,7 @@
 
 A value is a JSON number, boolean or string, or {"bytes": hexadecimal digits}. A number with a
 decimal point or an exponent is a float. A backup may be edited by hand.
+It contains neither locks nor ephemeral keys, and a restore leaves those alone.
 """
 
 import json
@@ -13,7 +14,7 @@ from raftnow.firmware.store.encoding import encode_value
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.store_text import change_text, to_json
+from raftnow.host_ui.client.store_text import change_text, ephemeral_owners, store_of, to_json
 from raftnow.tools.boards import BoardError
 
 READ_S = 10
@@ -75,6 +76,8 @@ def _from_json(value: object) -> object:
 def read(link):
     """Read the store from the leader, and return (applied index, {key: value}).
 
+    Ephemeral keys are left out.
+
     Raises:
         LinkError: The cluster is unreachable or has no leader.
         BoardError: All READS attempts failed.
@@ -82,7 +85,9 @@ def read(link):
     for _ in range(READS):
         reading = link.read(link.wait_leader(READ_S), READ_S)
         if reading.values is not None:
-            return reading.applied_index, reading.values
+            ephemeral = ephemeral_owners(store_of(reading.mirror.snapshot()))
+            values = {key: value for key, value in reading.values.items() if key not in ephemeral}
+            return reading.applied_index, values
     text = "the store could not be read: %s"
     raise BoardError(text % reading.reason)
 

@@ -23,6 +23,7 @@ from raftnow.raft.message import APP_CHUNK, COMMITTED, FIRST_CLIENT_ID, LINEARIZ
 from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.checks import Checks
 from raftnow.tools.sim.client import SimulatedClient
+from raftnow.tools.sim.holders import Holder
 from raftnow.tools.sim.node import RXBUF_BYTES, SimulatedNode
 from raftnow.tools.sim.scenario_parser import form, spelled
 
@@ -102,6 +103,7 @@ class Actions:
     checks: Checks
     nodes: dict[int, SimulatedNode]
     clients: list[SimulatedClient]
+    holders: list[Holder]
     proposals: list[Proposal]
     readings: list[SimulatedRead]
     sent: deque[bytes]
@@ -220,6 +222,11 @@ class Actions:
 
         self._call(node, call)
         return proposal
+
+    @action("lock A..")
+    def lock(self, node_id: int):
+        """Run an app on the node that competes for one lock, and writes while it holds it."""
+        self.holders.append(Holder(self, self.nodes[node_id]))
 
     @action("read A", "read A LEVEL")
     def read(self, node_id: int, level: int = LINEARIZABLE) -> SimulatedRead:

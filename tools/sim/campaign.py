@@ -30,6 +30,7 @@ KINDS = (
     "crashes",
     "apps",
     "relayed",
+    "locks",
     "committed",
 )
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs

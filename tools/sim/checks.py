@@ -22,6 +22,8 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     durability             an entry reported to a client as COMMITTED stays committed
     exactly once           a command is applied at most once, and never after it was rejected
     linearizable reads     a read reflects every write that any client knew of when the read began
+    mutual exclusion       no node enters a lock while another is inside, unless that one was paused
+                           beyond the margin; tokens increase (tools.sim.holders)
     no node fails          no assertion fails, no other exception escapes, and no node receives a
                            frame that contradicts its own state (frame validation rule)
     presence               a node accepts a frame at most once, and only shortly after it was sent
@@ -39,6 +41,7 @@ The checker sees all nodes at once and trusts none of them: it inspects the fram
 
 from binascii import crc32
 from collections import Counter, deque
+from math import inf
 
 from raftnow.firmware import metadata
 from raftnow.host_ui.client.store_text import contents
@@ -139,6 +142,8 @@ class Checks(SafetyChecks):
         self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
         self._transfer_targets = {}  # term -> the leadership transfer target that campaigned in it
         self.answers = []
+        self.token = 0  # the highest fencing token so far
+        self.clocks_wrong_until_us = -inf  # when the last clock jump ended
         self.applied: list[Applied] = []  # every command, when it first took effect
         self.known_commit_index = 0  # the newest entry that any client knows to be committed
         self._seen = {node_id: _SeenNode() for node_id in world.nodes}
@@ -276,6 +281,8 @@ class Checks(SafetyChecks):
     def clock_jumped(self, ms: float) -> None:
         """Record that a node's clock has gained `ms`, or lost time if `ms` is negative."""
         self._jumped_us += round(1000 * abs(ms))
+        ends_us = self.world.now_us + 1000 * abs(ms)
+        self.clocks_wrong_until_us = max(self.clocks_wrong_until_us, ends_us)
 
     def check_accepted(self, node, frame, message):
         """Check that a `frame` accepted by `node` is neither too old nor a duplicate."""

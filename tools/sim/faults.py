@@ -35,6 +35,7 @@ _SILENT_US = 400_000  # after this time, a leader knows that a node is silent
 _TEST_US = 500_000  # longer than a lease and an election together
 _DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
 _ELECTION_US = 600_000  # longer than an election takes
+_ISOLATION_US = 3_000_000  # longer than the TTL of a lock
 _POLL_US = 2000
 _LEASE_US = 150_000  # approximate duration of a leader lease
 _TESTS = 8
@@ -72,7 +73,7 @@ class RandomFaults:
         self._heal_us = 0
         self._quiet_until_us = 0  # no random writes until this time
         self.kinds = []
-        required = only.split(",") if only else ["replays", "jams", "successions"]
+        required = only.split(",") if only else ["replays", "jams", "successions", "locks"]
         kinds = [name.removeprefix(_KIND) for name in vars(RandomFaults) if name.startswith(_KIND)]
         if not set(required) <= set(kinds):
             raise ValueError("unknown kind of fault; choose from: " + ",".join(kinds))
@@ -234,6 +235,12 @@ class RandomFaults:
         for node_id in self._ids:
             self.world.age(node_id, self.random.randrange(100, int(8000 - 6000 * strength)))
 
+    def kind_locks(self, strength):
+        """Run apps that compete for a lock, and cut off its holder. Part of every run."""
+        for node_id in self.random.sample(self._ids, min(3, len(self._ids))):
+            self.world.lock(node_id)
+        self._every(15_000 - 10_000 * strength, self._isolate_holder)
+
     # Scheduling and implementation of the faults.
 
     def _every(self, mean_ms, action, *draws):
@@ -282,6 +289,13 @@ class RandomFaults:
             )
             self._await_rival(leader, self.world.now_us + _ELECTION_US)
             self._later(_ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal)
+
+    def _isolate_holder(self):
+        for holder in self.world.holders:
+            if holder.token:
+                rest = [node_id for node_id in self._ids if node_id != holder.node.id]
+                self.world.partition([group for group in ([holder.node.id], rest) if group])
+                self._later(self.random.randrange(_ISOLATION_US), self._heal)
 
     def _await_rival(self, leader, until_us):
         if self.world.leader() != leader:
@@ -557,6 +571,12 @@ def settle(world):
 
     def quiet():
         return world.leader() and world.checks.all_equal()
+
+    if world.holders:
+        demand(world, lambda: any(h.token or h.is_rejected for h in world.holders), "a lock holder")
+        for holder in world.holders:
+            holder.keeps_running = False
+        demand(world, lambda: not world.checks.store.has_leases(), "the end of all leases")
 
     demand(world, quiet, "a leader, equal logs")
     demand(world, _committed_everywhere(world), "a write on every node")

@@ -6,7 +6,8 @@ order has to be searched for. Here it is known: a write takes effect when the fi
 So the checker replays the applied writes on a dict, which shares no logic with the store, and
 requires that
 
-- each applied write was requested, is applied once and during its call, and has the dict's result;
+- each applied write was requested, is applied once and during its call, and has the dict's result
+  (only the acquisition and the release of a lease need no request from a client);
 - each write with a result from the store was applied, and no other rejected write was;
 - each read returns the dict as it was at one moment during the call;
 - a stale read returns the dict as it was at one moment before the return, and not an earlier moment
@@ -23,8 +24,16 @@ from math import inf
 from operator import attrgetter
 from typing import Any
 
-from raftnow.firmware.store.kvstore import BYTES_MAX, BYTES_PER_KEY, set_command
-from raftnow.host_ui.client.store_text import command_text, parsed_command
+from raftnow.firmware.store.encoding import LOCK, OWNER_OF, encode_value
+from raftnow.firmware.store.kvstore import (
+    AS_EPHEMERAL,
+    AS_OWNER,
+    BYTES_MAX,
+    BYTES_PER_KEY,
+    LEASE_SIZE,
+    OWNER_SIZE,
+)
+from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_command
 from raftnow.raft.message import (
     BAD_COMMAND,
     COMMITTED,
@@ -34,13 +43,17 @@ from raftnow.raft.message import (
     LINEARIZABLE,
     MISMATCH,
     NOT_AN_INTEGER,
+    NOT_HELD,
+    NOT_OWNER,
     OVERFLOW,
     STALE,
 )
 from raftnow.raft.results import RESULT_TEXTS
 
 Values = dict[Any, Any]  # the contents of a store
-_STORE_CODES = COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL  # only an applied write has one
+# Only an applied write has one of these.
+_STORE_CODES = COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL, NOT_OWNER, NOT_HELD
+_LEASES = _LOCK, _OWNER_OF = decode_key(LOCK), decode_key(OWNER_OF)  # how their keys begin
 _LEVELS = {LINEARIZABLE: "linearizable", LEASE: "lease", STALE: "stale"}
 _STATES_SHOWN = 5
 
@@ -109,9 +122,8 @@ class Read:
         """Return the part of `store` that this read covers."""
         if self.key is not None:
             return {self.key: store[self.key]} if self.key in store else {}
-        if not self.prefix:
-            return store
-        return {key: value for key, value in store.items() if key.startswith(self.prefix)}
+        visible = (key for key in store if not key.startswith(_LEASES))
+        return {key: store[key] for key in visible if key.startswith(self.prefix)}
 
     def __str__(self) -> str:
         what = self.prefix + "*" if self.key is None else self.key
@@ -161,16 +173,29 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
         changes, expect = arguments
     elif kind == "cas":
         expect = {key: arguments[0]}
-    elif kind == "add":
+    lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
+    for held in filter(None, [store.get(_OWNER_OF + changed) for changed in changes]):
+        if lease[:OWNER_SIZE] != held[:OWNER_SIZE] or lease < held:
+            return store, NOT_OWNER, None
+    if kind == "add":
         if type(store.get(key, 0)) is not int:
             return store, NOT_AN_INTEGER, None
         changes[key] = total = store.get(key, 0) + arguments[0]
         if not -(2**31) <= total < 2**31:
             return store, OVERFLOW, None
-    if any(store.get(key) != value for key, value in expect.items()):
-        return store, MISMATCH, None
+    for key, value in expect.items():
+        if store.get(key) != value:
+            return store, NOT_HELD if key[0] == _LOCK and value is not None else MISMATCH, None
+    for key, value in list(changes.items()):
+        if value is None:
+            changes[key[1:] if key[0] == _OWNER_OF else _OWNER_OF + key] = None
+        elif command[0] == AS_EPHEMERAL:
+            changes[_OWNER_OF + key] = lease
     after: Values = {key: value for key, value in (store | changes).items() if value is not None}
-    size = sum(len(set_command(*item)) - 1 for item in after.items())
+    size = sum(
+        1 + len(key.encode(errors="surrogateescape")) + len(encode_value(value))
+        for key, value in after.items()
+    )
     if size > bytes_max or len(after) > bytes_max // BYTES_PER_KEY:
         return store, FULL, None
     return after, COMMITTED, total
@@ -184,6 +209,8 @@ def _requests(history: OperationHistory) -> list[Write]:
     found = []
     for applied in history.applied:
         same = waiting[applied.command]
+        if not same and _changes_a_lease(applied.command):
+            same.append(Write(client="a node", command=applied.command, called_us=applied.at_us))
         possible = [write for write in same if _may_cause(write, applied)]
         if not possible:
             text = "%s is applied, but no such write is pending then" % applied
@@ -197,6 +224,11 @@ def _requests(history: OperationHistory) -> list[Write]:
             if write.code in _STORE_CODES:
                 raise NotLinearizable("%s was never applied" % write)
     return found
+
+
+def _changes_a_lease(command: bytes) -> bool:
+    parsed = parsed_command(command)
+    return parsed is not None and parsed[0] == "cas" and str(parsed[1]).startswith(_LEASES)
 
 
 def _may_cause(write: Write, applied: Applied) -> bool:

@@ -90,6 +90,7 @@ class World(Actions):
         # None, or a list that receives every action as (time_us, scenario line).
         self.transcript: list[tuple[int, str]] | None = None
         self.clients = []
+        self.holders = []  # the apps that compete for a lock
         self.sent = deque(maxlen=_REMEMBERED)  # the frames of all stations, the newest last
         self.skipped_us = 0  # total time by which skip() has advanced all clocks
         self.held = {}  # node id -> (end of the interception, intercepted frames)

@@ -1,0 +1,28 @@
+"""Several boards can run one pump, and never two of them at the same time.
+
+Wire the OUTPUT pins of all boards so that the pump runs if any of them is high (OR). If the board
+that runs it dies or is cut off, the pump stops, and another board takes over after two seconds.
+If an overlap would be dangerous, read docs/locks.md first.
+"""
+
+import asyncio
+
+from machine import Pin
+
+import raftnow
+
+OUTPUT = 5
+
+
+async def main(cluster):
+    output = Pin(OUTPUT, Pin.OUT, value=0)
+    while True:
+        try:
+            async with cluster.lock("pump"):
+                try:
+                    output.on()
+                    await asyncio.Event().wait()  # until this task is cancelled
+                finally:  # the lock is lost, or the app was replaced or has failed
+                    output.off()
+        except raftnow.LockLost:
+            print("lost the pump")

@@ -1,0 +1,88 @@
+"""The lock of the app API. Its holder leaves before its lease (firmware.leases) can expire."""
+
+import asyncio
+
+from raftnow.firmware.errors import LockLost, raise_unless_committed
+from raftnow.firmware.leases import MARGIN_MS
+from raftnow.firmware.store.encoding import LOCK, encode_key
+from raftnow.firmware.store.kvstore import while_held
+from raftnow.raft.message import FULL, NOT_HELD
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.leases import Leases, LockClaim
+
+_POLL_S = 0.025
+
+
+class Lock:
+    """A cluster-wide lock, from `Cluster.lock`. One task at a time may use this object.
+
+    Attributes:
+        name: The name of the lock.
+        token: The fencing token of the last acquisition, or 0 before the first. Each holder has a
+            higher one than all earlier holders.
+    """
+
+    def __init__(self, leases: "Leases", entered: "list[Lock]", name: str, ttl: float | None):
+        if type(name) is not str:
+            raise TypeError("the name of a lock must be a string, not %s" % type(name).__name__)
+        if ttl is None:
+            ttl = (MARGIN_MS + leases.replica.raft.settings.quorum_ms) / 1000
+        elif type(ttl) is not int and type(ttl) is not float:
+            raise TypeError("ttl must be a number of seconds, not %s" % type(ttl).__name__)
+        elif not 1 <= ttl <= 3600:
+            raise ValueError("ttl must be 1 to 3600 seconds, not %r" % ttl)
+        self.name = name
+        self.token = 0
+        self._leases = leases
+        self._entered = entered
+        self._key = LOCK + encode_key(name)
+        self._ttl_ms = round(1000 * ttl)
+        self._claim: LockClaim | None = None
+        self._is_lost = False
+
+    async def __aenter__(self) -> "Lock":
+        if self._claim is not None:
+            raise RuntimeError("this Lock is in use: call cluster.lock() once per `async with`")
+        claim = self._claim = self._leases.claim(self._key, self._ttl_ms)
+        try:
+            while not self._leases.enter(claim):
+                if claim.is_full:
+                    raise_unless_committed(FULL)
+                await asyncio.sleep(_POLL_S)
+        except BaseException:
+            self._release()
+            raise
+        self.token, self._is_lost = claim.token, False
+        self._task = asyncio.current_task()
+        self._entered.append(self)
+        return self
+
+    async def __aexit__(self, kind, error, traceback) -> None:
+        self._entered.remove(self)
+        self._release()
+        if self._is_lost and (kind is None or kind is asyncio.CancelledError):
+            raise LockLost("the lock %r could not be renewed in time" % self.name)
+
+    def _release(self) -> None:
+        assert self._claim is not None
+        self._leases.release(self._claim)
+        self._claim = None
+
+    def _check(self) -> None:
+        """Cancel the body if the lock is lost: in every time slice, as the body may catch that."""
+        assert self._claim is not None and self._task is not None
+        if self._is_lost or not self._leases.is_valid(self._claim):
+            self._is_lost = True
+            self._task.cancel()
+
+
+def guarded(command: bytes, lock: Lock) -> bytes:
+    """Return an update that is rejected unless `lock` is still held when it is applied."""
+    if not isinstance(lock, Lock):
+        raise TypeError("lock must come from `async with cluster.lock(name) as lock`")
+    if lock._claim is None or not lock._claim.token:
+        raise_unless_committed(NOT_HELD)
+    assert lock._claim is not None
+    return while_held(lock._key, lock._claim.lease, command)
