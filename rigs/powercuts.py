@@ -12,7 +12,7 @@ from binascii import crc32
 from functools import partial
 
 from raftnow.firmware.storage.base import JournalDamaged
-from raftnow.firmware.storage.journal import Journal, Recovered
+from raftnow.firmware.storage.journal import SIZES, SNAPSHOT, Journal, Recovered
 from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot
@@ -27,7 +27,8 @@ _ERASE = 2
 _STATE = 3  # a new state: after a power cut, the node may recover it or an earlier one
 _SYNCED = 4  # the newest state is synced: from now on, the node must recover it
 _CHECKPOINT = 5  # power cuts start after this event; the events before it fill the flash
-NO_SNAPSHOT = Snapshot(0, 0, b"")
+NO_SNAPSHOT = Snapshot(0, 0, bytearray())
+FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]  # the most snapshot data in one record
 _DAMAGES = 6  # corruptions that are tried at the end of a run, one at a time
 _AGAIN = "make powercuts SEED=%d SEEDS=1"
 
@@ -80,7 +81,7 @@ def summarize(found):
     for term, kind, data in found.entries:
         crc = crc32(data, crc32(b"%d %d" % (term, kind), crc))
     snapshot = found.snapshot or NO_SNAPSHOT
-    return "%s epoch %d term %d vote %d snapshot %d %d %08x entries %d %08x" % (
+    return "%s epoch %d term %d vote %d snapshot %d %d %08x entries %d %08x applied %d" % (
         found.identity,
         found.epoch,
         found.term,
@@ -90,6 +91,7 @@ def summarize(found):
         crc32(snapshot.data),
         len(found.entries),
         crc,
+        max(found.applied_index, snapshot.index),
     )
 
 
@@ -133,8 +135,9 @@ class JournalUser:
         """Perform one random operation. Raises OSError if the flash is full or faulty."""
         rng = self._rng
         entries = self.known.entries
-        how = rng.below(10)
+        how = rng.below(11)
         if how < 3:
+            self._apply()  # the first record of entries carries the index
             for _ in range(1 + rng.below(4)):
                 self._append()
         elif how < 5:
@@ -142,19 +145,33 @@ class JournalUser:
         elif how == 5:
             self._vote()
             self._append()
-        elif how == 6 and entries:
-            for _ in range(1 + rng.below(len(entries))):
+        elif how == 6 and self._unapplied():
+            for _ in range(1 + rng.below(self._unapplied())):
                 entries.pop()
             self._append()
         elif how == 7:
             self._take_snapshot()
             return
+        elif how == 8:
+            self._apply()
+            self._will_be_known()
+            self._journal.applied(self.known.applied_index)
         else:
             self._journal.storage.background_erase()
             return
         self._sync()
         if self._journal.needs_compaction():
             self._rewrite()
+
+    def _last_index(self) -> int:
+        return (self.known.snapshot or NO_SNAPSHOT).index + len(self.known.entries)
+
+    def _unapplied(self) -> int:
+        """Return the number of entries that a new leader could still replace."""
+        return min(len(self.known.entries), self._last_index() - self.known.applied_index)
+
+    def _apply(self) -> None:
+        self.known.applied_index = self._last_index() - self._rng.below(self._unapplied() + 1)
 
     def _sync(self):
         self._journal.sync()
@@ -172,8 +189,7 @@ class JournalUser:
         entry = (known.term, COMMAND if size else NOOP, self._rng.bytes(1) * size)
         known.entries.append(entry)
         self._will_be_known()
-        base = known.snapshot.index if known.snapshot else 0
-        self._journal.entry(base + len(known.entries), entry)
+        self._journal.entry(self._last_index(), entry, known.applied_index)
 
     def _take_snapshot(self):
         """Replace some of the entries by a snapshot, if there are any."""
@@ -183,8 +199,8 @@ class JournalUser:
             for _ in range(max(1, len(known.entries) - rng.below(4))):
                 term = known.entries.pop(0)[0]
                 index += 1
-            size = rng.pick((0, 100, 160, 700, 1500))
-            known.snapshot = Snapshot(index, term, rng.bytes(1) * size)
+            size = rng.pick((0, 100, FULL_CHUNK, 700, 1500))
+            known.snapshot = Snapshot(index, term, bytearray(rng.bytes(1) * size))
             if rng.below(3):
                 self._will_be_known()
                 for _ in range(1 + rng.one_in(4)):  # a driver may write it twice
@@ -202,7 +218,7 @@ class JournalUser:
         for entry in known.entries:
             log.append(entry)
         self._will_be_known()
-        self._journal.rewrite(known.term, known.vote, snapshot, log)
+        self._journal.rewrite(known.term, known.vote, snapshot, log, known.applied_index)
         self._tell(_SYNCED, "")
 
 

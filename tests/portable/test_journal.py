@@ -212,6 +212,20 @@ def test_a_snapshot_discards_entries_of_another_leader():
         assert found.snapshot.index == 7 and len(found.entries) == left
 
 
+def test_applied_index_beyond_the_log_is_damage():
+    for make in BACKENDS:
+        backend = make()
+        journal = begun(backend)
+        journal.entry(1, (1, COMMAND, b"x"))
+        journal.applied(1)
+        journal.sync()
+        journal = Journal(backend.open())
+        assert journal.recover().applied_index == 1
+        journal.applied(2)
+        journal.sync()
+        assert "an applied entry is missing" in str(raises(JournalDamaged, recovered, backend))
+
+
 def test_a_snapshot_that_replaces_no_entries_is_damage():
     """The firmware never writes one: it would be lost in a rewrite."""
     for make in BACKENDS:
