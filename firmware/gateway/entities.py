@@ -24,7 +24,7 @@ from raftnow.firmware.gateway.mqtt import (
     MqttClient,
 )
 from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES, encode_key
-from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.firmware.store.text import HEX, format_text, parse_text
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -71,7 +71,9 @@ class BrokerConnection:
         self._base = "raftnow/%s/" % level(self._cluster_name)
         self._id = "raftnow_" + identifier(self._cluster_name)
         self.is_online = False  # the broker has accepted the connection
-        self._published = {}  # {key: value} as published; bounded by the size of the store
+        # The values as published. Unlike a dict, a store holds no objects that fragment the heap.
+        switch_bytes = (KEY_MAX_BYTES + 2) * len(self._entities)  # they are published while unset
+        self._published = KeyValueStore(replica.state_machine.bytes_max + switch_bytes)
         self._revision = 0  # the store's changes up to this one are published, or covered below
         self._dirty = []  # keys that may differ from what is published
         self._cursor = None  # during a pass over the whole store: the last key that it visited
@@ -142,14 +144,18 @@ class BrokerConnection:
         changed = store.changed_since(self._revision)
         self._revision = store.revision
         if changed is None:
-            # A pass over the store does not find deleted keys, or switches that were never set.
-            self._cursor, changed = "", list(self._published) + list(self._entities)
+            # A pass over all keys does not find switches that were never set.
+            self._cursor, changed = "", list(self._entities)
         self._dirty = changed
 
     def _publish_next_key(self) -> None:
         """Look at one key that may have changed, and publish it if it has."""
         if self._cursor is not None:
-            key = self._cursor = self._replica.state_machine.next_key(self._cursor)
+            key = self._replica.state_machine.next_key(self._cursor)
+            published = self._published.next_key(self._cursor)  # it may have been deleted
+            if key is None or published is not None and published < key:
+                key = published
+            self._cursor = key
         else:
             key = self._dirty.pop(0) if self._dirty else None
         if key is None:
@@ -157,11 +163,11 @@ class BrokerConnection:
         value, before = self._value(key), self._published.get(key)
         if type(value) is type(before) and value == before:
             return
-        if value is None:
-            del self._published[key]
+        command = delete_command(key) if value is None else set_command(key, value)
+        if self._published.apply(command) == codes.COMMITTED:
+            self._publish_change(key, before, value)
         else:
-            self._published[key] = value
-        self._publish_change(key, before, value)
+            self._revision = 0  # outdated values take the space: another pass follows their removal
 
     def _reconcile(self, now_ms: int) -> None:
         """Correct one stale topic, or else start a resync if one is due.
@@ -181,7 +187,8 @@ class BrokerConnection:
         elif self._needs_resync and now_ms >= self._resync_ms:
             self._needs_resync = False
             self._resync_ms = now_ms + _RESYNC_MS
-            self._published, self._health, self._revision = {}, {}, 0
+            self._published.restore(b"")
+            self._health, self._revision = {}, 0
             self._client.subscribe({self._base + "+/+": STATE_OPTIONS})
 
     def _publish_value(self, key: str, value: "Value | None") -> None:
@@ -329,7 +336,8 @@ class BrokerConnection:
         if part != "store" or text == _payload(value):
             return None
         component = self._component(key, before)
-        is_replaced_anyway = key not in self._published and component == self._component(key, value)
+        is_new = self._published.get(key) is None
+        is_replaced_anyway = is_new and component == self._component(key, value)
         return None if is_replaced_anyway else (key, component)
 
     def _change(self, now_ms):

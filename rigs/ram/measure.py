@@ -35,7 +35,7 @@ _LIMIT_S = 600  # of CPU time, for a trace
 
 # The limits, in bytes. 64 bytes of garbage are two tuples with ESP-NOW's counters.
 LIMITS = {"basic_heap_bytes": 54_000, "full_heap_bytes": 65_000, "idle_alloc_bytes": 64}
-LIMITS |= {"gateway_bytes": 3000, "active_gateway_bytes": 8000}
+LIMITS |= {"gateway_bytes": 3000, "active_gateway_bytes": 14_000}
 
 _APP = """\
 async def main(cluster):

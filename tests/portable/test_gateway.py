@@ -261,7 +261,8 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
     for node in testbed.on():  # more changes than the change log holds
         holding(values, node.driver.state_machine)
-    testbed.until(lambda: testbed.retained("store/gone") is None)
+    testbed.until(lambda: all([testbed.retained("store/" + key) for key in values]))
+    assert testbed.retained("store/gone") is None
     for key, value in values.items():
         assert parse_text(testbed.retained("store/" + key), value) == value
     assert max([looked_ms.count(ms) for ms in looked_ms]) <= 5
@@ -270,6 +271,18 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     testbed.write(7)
     testbed.until(lambda: testbed.retained("store/0") == "7")
     assert len(looked_ms) <= 2, "one write does not start a pass over the store"
+
+
+def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
+    testbed = GatewayTestbed()
+    count = testbed[testbed.gateway_id()].driver.state_machine.bytes_max // 140
+    for prefix in ("old", "new"):  # the new keys come first in a pass
+        values = {"%s%d" % (prefix, n): "x" * 128 for n in range(count)}
+        for node in testbed.on():
+            holding(values, node.driver.state_machine)
+        topics = ["store/" + key for key in values]
+        testbed.until(lambda topics=topics: all([testbed.retained(topic) for topic in topics]))
+    assert not any([testbed.retained("store/old%d" % n) for n in range(count)])
 
 
 def test_stale_retained_topics_are_cleared():
