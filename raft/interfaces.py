@@ -44,6 +44,9 @@ class StateMachine(Protocol):
     random numbers, files or dict order.
     """
 
+    bytes_max: int
+    """The size of the largest snapshot. The core reserves that much memory at boot."""
+
     output: int
     """What the last command that was COMMITTED returns to its client: a signed 32-bit integer.
 
@@ -63,20 +66,20 @@ class StateMachine(Protocol):
         """
         ...
 
-    def snapshot(self) -> bytes:
+    def append_snapshot(self, data: bytearray, /) -> None:
         """Serialize the whole state, without changing it (§7).
 
-        Returns:
-            The same bytes for the same state. Together with the configuration and the sessions,
-            a snapshot has at most 65,535 bytes.
+        Args:
+            data: Is extended by the same bytes for the same state. Together with the configuration
+                and the sessions, a snapshot has at most 65,535 bytes.
         """
         ...
 
-    def restore(self, data: bytes, /) -> None:
+    def restore(self, data: Buffer, /) -> None:
         """Replace the whole state.
 
         Args:
-            data: A result of `snapshot`, perhaps from another node.
+            data: A result of `append_snapshot`, perhaps from another node. Keep no reference to it.
 
         Raises:
             ValueError: `data` is not such a result. The state must then be unchanged.

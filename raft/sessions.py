@@ -41,7 +41,7 @@ from raftnow.raft.message import (
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from raftnow.raft.interfaces import StateMachine
+    from raftnow.raft.interfaces import Buffer, StateMachine
 
 SESSIONS_MAX = const(24)
 WINDOW = const(16)
@@ -255,7 +255,7 @@ class Sessions:
             parts.append(head + session.results)
         return metadata_entry(self.metadata) + b"".join(parts)
 
-    def restore(self, data: bytes, state: bytes) -> None:
+    def restore(self, data: bytes, state: "Buffer") -> None:
         """Replace the session table, the cluster metadata and the state machine's state.
 
         Args:

@@ -284,6 +284,7 @@ class Recovery:
         # Data of a snapshot that is still incomplete.
         self._partial_snapshot: bytearray | None = None
         self._partial_index = 0
+        self._partial_size = 0  # how much of it was read
 
     def run(self):
         """Replay all records and return a Recovered. Raises JournalDamaged."""
@@ -383,15 +384,16 @@ class Recovery:
                     "the snapshot at %s replaces no entries" % self.storage.location(at)
                 )
             if offset == 0:
-                self._partial_index = index
-                self._partial_snapshot = bytearray()
+                self._partial_index, self._partial_size = index, 0
+                self._partial_snapshot = bytearray(total)  # growing it would fragment the heap
             partial = self._partial_snapshot
-            if partial is None or self._partial_index != index or offset != len(partial):
+            if partial is None or self._partial_index != index or offset != self._partial_size:
                 raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
-            partial.extend(payload[12:])
-            if len(partial) >= total:
+            self._partial_size += len(payload) - 12
+            partial[offset : self._partial_size] = payload[12:]
+            if self._partial_size >= total:
                 self._partial_snapshot = None
-                _install_snapshot(recovered, Snapshot(index, term, bytes(partial)))
+                _install_snapshot(recovered, Snapshot(index, term, partial))
 
     def _note_applied(self, index: int, recovered: Recovered, at: int) -> None:
         recovered.applied_index = max(recovered.applied_index, index)

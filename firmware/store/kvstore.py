@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from typing import Any
 
-    from raftnow.raft.interfaces import Key, Value
+    from raftnow.raft.interfaces import Buffer, Key, Value
 
 SET = const(1)
 ADD = const(2)
@@ -426,7 +426,11 @@ class KeyValueStore:
         """Serialize the store. Equal states give equal bytes."""
         return bytes(self.buffer)
 
-    def restore(self, data: bytes) -> None:
+    def append_snapshot(self, data: bytearray) -> None:
+        """Append the result of `snapshot` to `data`, without allocating a copy of the store."""
+        data.extend(self.buffer)
+
+    def restore(self, data: "Buffer") -> None:
         """Replace the contents with a snapshot.
 
         Raises:

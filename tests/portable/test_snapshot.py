@@ -180,7 +180,7 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     raft = network[2]
     size = SNAPSHOT_DATA_MAX
     holding([1000] * 60, network[1].state_machine)
-    snapshot = Snapshot(50, 1, pack(network[1]).data)
+    snapshot = Snapshot(50, 1, pack(network[1], bytearray()).data)
     assert 2 * size < len(snapshot.data) < 3 * size
     for offset in (size, 2 * size, 0, 0, 2 * size, size):
         data = snapshot.data[offset : offset + size]
@@ -194,7 +194,7 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
 
 def test_empty_chunks_take_no_memory():
     network = with_leader()
-    snapshot = Snapshot(50, 1, pack(network[1]).data)
+    snapshot = Snapshot(50, 1, pack(network[1], bytearray()).data)
     for _ in range(10):
         network[2].step(chunk(snapshot, 0, b""), network.now_ms)
     assert network[2].incoming.chunks == []
@@ -204,12 +204,42 @@ def test_damaged_snapshot_is_requested_again():
     network = with_leader()
     raft = network[2]
     before = raft.state_machine.snapshot()
-    snapshot = Snapshot(50, 1, pack(network[1]).data)
+    snapshot = Snapshot(50, 1, pack(network[1], bytearray()).data)
     raft.step(chunk(snapshot, 0, b"x" * len(snapshot.data)), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
     assert raft.state_machine.snapshot() == before and raft.commit_index == 1
     raft.step(chunk(snapshot, 0, snapshot.data), network.now_ms)
     assert raft.commit_index == 50
+
+
+def test_malformed_snapshot_with_a_good_digest_leaves_our_own_snapshot_intact():
+    network = lagging()
+    raft = network[2]
+    malformed = Snapshot(500, 1, EMPTY + b"\0")
+    raft.step(chunk(malformed, 0, malformed.data), network.now_ms)
+    assert wanted(raft) == [(SNAPSHOT_ACK, 500, 0)]
+    assert raft.snapshot.index == raft.applied_index
+    assert raft.snapshot.data == pack(raft, bytearray()).data
+
+
+def test_transfer_continues_unchanged_after_a_newer_snapshot_has_reused_the_buffer():
+    network = lagging(300)
+    leader = network[1]
+    follower = leader.followers[name(3)]
+    network.tick(50, [1])
+    while follower.outgoing is None:
+        _, dst, frame = network.frames.pop(0)
+        network.deliver(dst, frame)
+    network.isolate(3)
+    sent, data = follower.outgoing.snapshot, bytes(leader.snapshot.data)
+    for i in range(9):
+        network.write(1, set_command(0, 1000 + i))
+    assert leader.snapshot.index > sent.index and leader.snapshot.data is sent.data
+    for first in (0, 7):
+        rest = b""
+        while first + len(rest) < sent.size:
+            rest += follower.outgoing.snapshot.chunk(first + len(rest))
+        assert rest == data[first:]
 
 
 def test_rejection_of_a_stale_frame_is_not_a_gap_report():

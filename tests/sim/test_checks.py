@@ -234,8 +234,8 @@ def test_caught_by_the_linearizability_check_alone(monkeypatch):
 def test_caught_a_snapshot_with_entries_that_are_not_committed(monkeypatch):
     pack = snapshot.pack
 
-    def hasty(raft):
-        taken = pack(raft)
+    def hasty(raft, data):
+        taken = pack(raft, data)
         taken.index, taken.term = raft.log.last_index, raft.log.last_term
         return taken
 

@@ -117,7 +117,7 @@ def _attach_frames(driver, mark) -> None:
 def _attach_state_machine(driver, mark) -> None:
     raft, state_machine = driver.raft, driver.state_machine
     apply_entries, apply = raft.apply, state_machine.apply
-    pack, restore = state_machine.snapshot, state_machine.restore
+    pack, restore = state_machine.append_snapshot, state_machine.restore
     position = 0
 
     def marked_apply_entries(on_applied):
@@ -136,12 +136,11 @@ def _attach_state_machine(driver, mark) -> None:
         mark(SWITCH, "command", 0, position)
         return apply(command)
 
-    def marked_pack():
+    def marked_pack(data):
         mark(ENTER, None, 0, 0)
-        data = pack()
+        pack(data)
         mark(LABEL, "pack", 0, len(data))
         mark(LEAVE, None, 0, 0)
-        return data
 
     def marked_restore(data):
         mark(ENTER, "restore", 0, len(data))
@@ -149,4 +148,4 @@ def _attach_state_machine(driver, mark) -> None:
         mark(LEAVE, None, 0, 0)
 
     raft.apply, state_machine.apply = marked_apply_entries, marked_apply
-    state_machine.snapshot, state_machine.restore = marked_pack, marked_restore
+    state_machine.append_snapshot, state_machine.restore = marked_pack, marked_restore
