@@ -17,6 +17,7 @@ from raftnow.host_ui.client.client import COMMAND_TIMEOUT_MS
 from raftnow.host_ui.client.mirror import key_range
 from raftnow.host_ui.client.reads import RESEND_MS
 from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.store_text import contents, ephemeral_owners, lock_holders, store_of
 from raftnow.raft.message import ACK, COMMITTED, FULL, LINEARIZABLE, POLL, STALE, STATUS
 from raftnow.raft.wire import STATUS_DATA_MAX
 from raftnow.tools.boards import backup
@@ -208,3 +209,28 @@ def test_backup_of_a_full_store_succeeds_while_three_apps_write():
     values = taken["values"]
     assert len(values) > 270 and taken["applied_index"] > before + 10, "the apps were writing"
     assert all(values["a%d" % node] == -values["z%d" % node] for node in (1, 2, 3))
+
+
+HOLDER = b"""
+import asyncio
+
+async def main(cluster):
+    await cluster.set("here/%d" % cluster.node.id, 1, ephemeral=True)
+    async with cluster.lock("pump"):
+        await cluster.set("pump", cluster.node.id)
+        await asyncio.Event().wait()
+"""
+
+
+def test_a_host_sees_who_holds_what_but_backup_and_restore_leave_it_out():
+    demo = DemoCluster(nodes=3)
+    demo.world.own_app = {"holder": HOLDER}
+    with demo, demo.link() as link:
+        demo.sleep(1)
+        values = backup.take(link, demo.cluster)["values"]
+        assert "pump" in values and not [key for key in values if key.startswith("here/")]
+        backup.restore(link, {}, lambda: None)
+        store = store_of(link.read(1, 10, LINEARIZABLE).mirror.snapshot())
+    assert lock_holders(store) == {"pump": values["pump"]}
+    assert ephemeral_owners(store) == {"here/%d" % node: node for node in (1, 2, 3)}
+    assert list(contents(store)) == list(ephemeral_owners(store))

@@ -20,7 +20,7 @@ _COROUTINES = {name for name in _NAMES if iscoroutinefunction(getattr(Cluster, n
 _HINTS = {
     "me": "use `cluster.node.id`",
     "members": "use `cluster.nodes`",
-    "is_leader": "use `cluster.leader == cluster.node`",
+    "is_leader": "use `async with cluster.lock(name)` to do something on one node at a time",
     "put": "use `await cluster.set(key, value)`",
     "propose": "use `await cluster.update({key: value})`",
     "on_change": "use `async for key, value in cluster.watch()`",
