@@ -218,7 +218,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         The log index of the new configuration.
 
     Raises:
-        ChangePending: `may_change` is False. Retry later.
+        ChangePending: `may_change` is False, or a new voter has yet to ack. Retry later.
         ValueError: The change exceeds a limit, affects more than one voter, or would leave no
             reachable majority, so that nothing could be committed. The message is suitable for end
             users.
@@ -241,6 +241,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
     reachable = [v for v in new.voters if v == raft.identity or _has_acked_recently(raft, v)]
     if len(new.voters) > VOTERS_MAX:
         raise ValueError("at most %d nodes vote: remove a voter first" % VOTERS_MAX)
+    if added and _may_vote(raft, added[0]) is None and raft.is_recently_active(added[0]):
+        raise ChangePending()  # its first ack is on the way
     if added and not _may_vote(raft, added[0]):
         raise MayNotVote("node %d has vote = false, or has not answered this leader" % member)
     if len(reachable) < new.majority:

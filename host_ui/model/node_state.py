@@ -19,7 +19,6 @@ class NodeState:
 
     node_id: int
     last_seen_ms: int
-    name: str = ""  # empty if it has none
     silent: bool = False
     role: int | None = None
     votes: bool = True  # False for a learner
@@ -51,6 +50,7 @@ class NodeState:
     app: str | None = None  # file name of the running app; empty if there is none
     app_error: str | None = None  # the app's error; empty if there is none
     percent: int | None = None  # progress of an incoming app; None if there is no transfer
+    name: str = ""  # empty if it has none
 
     @property
     def label(self) -> str:

@@ -290,8 +290,9 @@ OUTPUT_EXAMPLES = [
 
 @pytest.mark.parametrize("name", OUTPUT_EXAMPLES)
 def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
-    world, _ = runs((EXAMPLES / (name + ".py")).read_text())
-    world.propose(1, set_command("temp/bed", 35.5))  # too warm for the greenhouse
+    source = (EXAMPLES / (name + ".py")).read_text()
+    world, _ = runs(source.replace('"fan"', '"node1"'))  # the only node runs the greenhouse's fan
+    world.propose(1, set_command("temp/node1", 35.5))  # too warm for the greenhouse
     world.run(1500)
     world.set_input(1, 34, 1)  # the knob of the thermostat
     world.set_input(1, 0, 1)  # the button of the lamp and of the quiz buzzer

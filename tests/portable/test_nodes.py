@@ -192,3 +192,10 @@ def test_returned_node_is_online_even_if_the_report_of_that_is_lost():
     assert 5 not in online_at(testbed[4])
     testbed.run(9000)
     assert 5 in online_at(testbed[4])
+
+
+def test_promotion_before_the_first_ack_is_to_be_retried():
+    raft = testbeds.bootstrapped().leader().raft
+    membership.change(raft, 4, 1, LEARNER, 4)
+    raft.commit(raft.log.last_index)
+    raises(membership.ChangePending, membership.change_role, raft, 4, VOTER)
