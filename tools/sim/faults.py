@@ -572,7 +572,7 @@ def settle(world):
     def quiet():
         return world.leader() and world.checks.all_equal()
 
-    if world.holders:
+    if any(holder.keeps_running for holder in world.holders):
         demand(world, lambda: any(h.token or h.is_rejected for h in world.holders), "a lock holder")
         for holder in world.holders:
             holder.keeps_running = False
