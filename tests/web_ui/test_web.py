@@ -63,7 +63,7 @@ def test_valid_write_is_applied_and_invalid_commands_are_explained():
         view_state = await until(screen, lambda view_state: view_state["notices"])
         while view_state["notices"][0][0] == "good":
             view_state = await until(screen, lambda view_state: view_state["notices"])
-        assert "integer" in view_state["notices"][0][1]
+        assert "a number" in view_state["notices"][0][1]
         await screen.send_json(["fault", "mute 1"])
         view_state = await until(screen, lambda view_state: view_state["notices"])
         assert "only inject faults into simulated nodes" in view_state["notices"][0][1]
