@@ -89,7 +89,13 @@ class BoardPlatform(Platform):
     async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task does not belong to the app."""
         warning = SlowWarning(self._runner.file)
+        began_ms = None  # the app's first time slice, which imports it, came before this task
         while True:
+            violation = watch.end_slice()
+            if violation is not None:
+                run.fail(KeyboardInterrupt(), violation)
+            elif began_ms is not None:
+                warning.check(began_ms)
             _chdir_root()
             if run.violation != MEMORY_EXCEEDED:  # sending needs the memory that the app holds
                 self._run_node()
@@ -99,11 +105,6 @@ class BoardPlatform(Platform):
             watch.begin_slice()
             wake_tasks(run.cluster)
             await asyncio.sleep_ms(0)
-            violation = watch.end_slice()
-            if violation is None:
-                warning.check(began_ms)
-            else:
-                run.fail(KeyboardInterrupt(), violation)
 
     def _run_node(self) -> None:
         """Step the node until the app may have work: a turn of asyncio costs as much as a frame."""

@@ -481,3 +481,26 @@ def test_examples_with_peripherals_run_on_micropython(name):
             link.run(lambda: False, 3)
         console = running.boards.log("node1").read_text()
     assert ", up" in console and "Error" not in console
+
+
+def test_slow_step_of_the_node_is_not_blamed_on_an_app_that_has_just_started():
+    source = """
+import asyncio, time
+from raftnow.firmware.node import MainLoop
+
+step = MainLoop.step
+
+def slow_step(self, wait_ms):
+    MainLoop.step = step
+    time.sleep(1.5)
+
+async def main(cluster):
+    MainLoop.step = slow_step
+    for _ in range(3):
+        await asyncio.sleep(0.5)
+    print("VERDICT: still running")
+"""
+    with VirtualCluster("slow-step", nodes=1, app=source) as running:
+        log = running.boards.log(running.board(1))
+        eventually(lambda: re.search("VERDICT|blocked", log.read_text()))
+        assert "VERDICT" in log.read_text()
