@@ -164,7 +164,7 @@ def _state(model, link):
     state = "no leader, term %s" % model.term
     if leader is not None:
         state = "♛ %s leads term %d" % (model.label(leader), model.term)
-    online = sum(not node.silent for node in model.nodes.values())
+    online = sum(not node.silent or node.is_distant for node in model.nodes.values())
     state += "  ·  %s online" % counted(online, len(model.nodes))
     if model.commit_index is not None:
         state += "  ·  committed to %d" % model.commit_index
@@ -183,6 +183,8 @@ def _row(model, node_id, keys):
     node = model.nodes[node_id]
     role = "silent" if node.silent else node.role_name
     sign = "✕" if node.silent else ROLE_SIGNS[role]
+    if node.is_distant:
+        role, sign = "far", ROLE_SIGNS[None]
     style = "dim" if node.silent else "bold" if node_id == model.leader() else ""
     vote = "–" if node.vote == NOBODY else node.vote
     short = {"pre-candidate": "pre-cand."}.get(role, role)

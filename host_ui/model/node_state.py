@@ -11,6 +11,7 @@ from raftnow.raft.names import ROLE_NAMES
 # {NodeState.role_name: its symbol in tables}
 ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "follower": "●"}
 ROLE_SIGNS |= {"learner": "○", None: "·"}
+DISTANT = "far from collector"  # shown instead of the role of a node that `is_distant`
 
 
 @dataclass(slots=True)
@@ -19,7 +20,8 @@ class NodeState:
 
     node_id: int
     last_seen_ms: int
-    silent: bool = False
+    silent: bool = False  # the collector no longer receives it
+    is_distant: bool = False  # it is silent, but the leader still receives it
     role: int | None = None
     votes: bool = True  # False for a learner
     term: int | None = None

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.node_state import DISTANT, NodeState
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -160,10 +160,12 @@ class SceneBuilder:
             split[-1] += set(model.node_ids()).difference(*split)
 
     def is_gone(self, node: NodeState) -> bool:
-        """Return True if `node` is silent or known to be powered off."""
+        """Return True if `node` is known to be powered off, or is silent also to the leader."""
         off_ms = self._off.get(node.node_id)
-        if node.silent or off_ms is not None and node.last_seen_ms - off_ms < REPLACED_MS:
+        if off_ms is not None and node.last_seen_ms - off_ms < REPLACED_MS:
             return True
+        if node.silent:
+            return not node.is_distant
         return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
     def _seen(self, model, node_id, parts):
@@ -171,6 +173,8 @@ class SceneBuilder:
         crowned = False
         if self.is_gone(node):
             shape, word = GONE, "silent"
+        elif node.is_distant:
+            shape, word = UNKNOWN, DISTANT
         else:
             shape, word = _SHAPES.get(node.role, UNKNOWN), node.role_name or ""
             crowned = node_id == model.leader()

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from raftnow.firmware.admin import NEIGHBOURS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.events import Event
@@ -26,8 +27,10 @@ from raftnow.host_ui.model.recording import (
 )
 from raftnow.host_ui.model.roles import Roles
 from raftnow.raft.auth import cluster_hash
+from raftnow.raft.message import STALE
 
 KEEP_MS = 600_000
+NEIGHBOURS_MS = 2000  # how often to ask the leader whether it receives the silent nodes
 LINES_MAX = 250_000  # of about 200 bytes each
 CHECKPOINT_EVERY = 1000  # items per checkpoint; doubles when there are too many checkpoints
 CHECKPOINTS_MAX = 250  # of about 200 KB each
@@ -134,6 +137,7 @@ class Live(History):
         self._writers = []
         self._keep_ms = keep_ms
         self._now_ms = now_ms
+        self._neighbours_ms = now_ms  # when to ask next
         self._is_deaf = False  # True while no node is reachable
         self._back = ""  # the note to add when nodes are reachable again
 
@@ -158,6 +162,7 @@ class Live(History):
         """Poll `link` and add its frames, and a note if contact is lost or regained."""
         self.take(link.poll())
         self.tick(now_ms)
+        self._ask_about_silent_nodes(link, now_ms)
         diagnosis = link.diagnosis()
         if self._is_deaf != bool(diagnosis):
             self._is_deaf = bool(diagnosis)
@@ -165,6 +170,14 @@ class Live(History):
             self._back = (
                 "the collector is online again" if link.silence_reason() else "nodes are online"
             )
+
+    def _ask_about_silent_nodes(self, link: Link, now_ms: int) -> None:
+        """Read the leader's neighbour table. The model finds `NodeState.is_distant` in it."""
+        leader = self.model.leader()
+        is_needed = any(node.silent for node in self.model.nodes.values())
+        if is_needed and leader is not None and now_ms >= self._neighbours_ms:
+            self._neighbours_ms = now_ms + NEIGHBOURS_MS
+            link.client.read(leader, link.now_ms(), STALE, NEIGHBOURS)
 
     def take(self, frames: Iterable[ReceivedFrame]) -> None:
         """Append frames."""

@@ -16,7 +16,7 @@ from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.store_text import entry_text, key_text, shortened, value_text
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import ROLE_SIGNS, NodeState
+from raftnow.host_ui.model.node_state import DISTANT, ROLE_SIGNS, NodeState
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
@@ -144,7 +144,7 @@ def heads(model: Model) -> list[str]:
 
 def _role(node: NodeState) -> str | None:
     if node.silent:
-        return "✕ silent"
+        return DISTANT if node.is_distant else "✕ silent"
     return node.role_name and f"{ROLE_SIGNS[node.role_name]} {node.role_name}"
 
 

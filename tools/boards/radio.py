@@ -49,10 +49,12 @@ def listen(cluster, seconds: float = LISTEN_S):
         names = sorted(pair for pair in link.client.names.items() if pair[1])
     links = [item for to in nodes for item in _links(to, first[to], second[to], nodes)]
     silent = [node for node in nodes if second[node] is None]
+    heard = {sender for sender, _, _, loss in links if loss is not None}
+    distant = [node for node in silent if first[node] is None and node in heard]
     found = {"channel": channel, "airtime": round(airtime, 4), "nodes": nodes, "links": links}
     found |= {"rate": cluster.rate, "allows": allowed_rate(links), "relays": sorted(relays.items())}
     found |= {"names": names, "silent": silent}
-    return found | {"advice": list(advice(links, silent, airtime, channel, names))}
+    return found | {"advice": list(advice(links, silent, airtime, channel, names, distant))}
 
 
 def _labeller(names):
@@ -89,11 +91,15 @@ def allowed_rate(links):
     return next(usable, FARTHEST)
 
 
-def advice(links, silent, airtime, channel, names=()):
-    """Yield one line of advice for each problem."""
+def advice(links, silent, airtime, channel, names=(), distant=()):
+    """Yield one line of advice for each problem. Other nodes receive the `distant` ones."""
     label = _labeller(names)
     for node in silent:
-        yield "%s does not answer: switch it on, or move it closer" % label(node)
+        if node in distant:
+            text = "%s works, but is out of the collector's range: move the collector closer"
+        else:
+            text = "%s does not answer: switch it on, or move it closer"
+        yield text % label(node)
     bad = [item for item in links if item[3] is not None and item[3] > LOSS_HIGH]
     strong = [item for item in bad if item[2] > LOUD_DBM]
     if len(strong) > len(bad) / 2:
