@@ -272,6 +272,10 @@ class AppFileSystem:
     def umount(self):
         self._app.close()
 
+    def ilistdir(self, path):
+        """List nothing: tools that walk all files, as `raftnow flash` does, find the bundle."""
+        return iter(())
+
     def stat(self, path):
         if path in self._spans:
             return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
