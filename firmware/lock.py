@@ -12,8 +12,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.leases import Leases, LockClaim
 
-_POLL_S = 0.025
-
 
 class Lock:
     """A cluster-wide lock, from `Cluster.lock`. One task at a time may use this object.
@@ -24,7 +22,7 @@ class Lock:
             higher one than all earlier holders.
     """
 
-    def __init__(self, leases: "Leases", entered: "list[Lock]", name: str, ttl: float | None):
+    def __init__(self, leases: "Leases", active: "list[Lock]", name: str, ttl: float | None):
         if type(name) is not str:
             raise TypeError("the name of a lock must be a string, not %s" % type(name).__name__)
         if ttl is None:
@@ -36,31 +34,33 @@ class Lock:
         self.name = name
         self.token = 0
         self._leases = leases
-        self._entered = entered
+        self._active = active
         self._key = LOCK + encode_key(name)
         self._ttl_ms = round(1000 * ttl)
         self._claim: LockClaim | None = None
+        self._acquired = asyncio.Event()
+        self._task: asyncio.Task | None = None  # the one that runs the body
         self._is_lost = False
 
     async def __aenter__(self) -> "Lock":
         if self._claim is not None:
             raise RuntimeError("this Lock is in use: call cluster.lock() once per `async with`")
         claim = self._claim = self._leases.claim(self._key, self._ttl_ms)
+        self._active.append(self)
         try:
             while not self._leases.enter(claim):
                 if claim.is_full:
                     raise_unless_committed(FULL)
-                await asyncio.sleep(_POLL_S)
+                self._acquired.clear()
+                await self._acquired.wait()
         except BaseException:
             self._release()
             raise
         self.token, self._is_lost = claim.token, False
         self._task = asyncio.current_task()
-        self._entered.append(self)
         return self
 
     async def __aexit__(self, kind, error, traceback) -> None:
-        self._entered.remove(self)
         self._release()
         if self._is_lost and (kind is None or kind is asyncio.CancelledError):
             raise LockLost("the lock %r could not be renewed in time" % self.name)
@@ -68,12 +68,16 @@ class Lock:
     def _release(self) -> None:
         assert self._claim is not None
         self._leases.release(self._claim)
-        self._claim = None
+        self._active.remove(self)
+        self._claim = self._task = None
 
     def _check(self) -> None:
-        """Cancel the body if the lock is lost: in every time slice, as the body may catch that."""
-        assert self._claim is not None and self._task is not None
-        if self._is_lost or not self._leases.is_valid(self._claim):
+        """Wake the waiting task, or cancel the body: in every time slice, as it may catch that."""
+        assert self._claim is not None
+        if self._task is None:
+            if self._claim.is_full or self._leases.is_valid(self._claim):
+                self._acquired.set()
+        elif self._is_lost or not self._leases.is_valid(self._claim):
             self._is_lost = True
             self._task.cancel()
 

@@ -18,6 +18,7 @@ VALID_ARGUMENTS = {
     "get": ("key", "default"),
     "items": ("k",),
     "watch": ("key",),
+    "lock": ("pump",),
 }
 ODD_VALUES = (
     [None, True, False, 1.0, float("nan"), -1, 3, 256, 257, 1 << 16, 1 << 31, 1 << 70]
