@@ -32,7 +32,7 @@ VALID = {
     "ssid": "attic",
     "password": "long enough",
     "settings": {"button": 0, "led": 2, "led_low": True, "watchdog_s": 20, "txpower": 8}
-    | {"bytes_max": 1000, "cpu_mhz": 160, "relay": False}
+    | {"bytes_max": 1000, "cpu_mhz": 160, "relay": False, "ephemeral_s": 10}
     | {
         name: value.default
         for name, value in inspect.signature(Settings).parameters.items()
