@@ -22,11 +22,10 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
             provision.provision(board, files, provision.config_of(board))
             board.restart()
             board.wait_for(PRINTS, WAIT_S)
-            provision.identify(board)
-            assert provision.provision(board, files, provision.config_of(board)) == 0
-            board.restart()
-            board.wait_for(PRINTS, WAIT_S)
-        write(tmp_path, {"lib/web/defaults.py": "PORT = 8\n"})
+        # Unless a soft reset unmounts the app, `raftnow flash` walks all folders like this.
+        walks = "import os\nfor path in os.ilistdir('/'):\n  if path[1] & 0x4000:\n"
+        walks += "    os.listdir(path[0])\n"
+        write(tmp_path, {"lib/web/defaults.py": walks + "PORT = 8\n"})
         file = site.boards.directory / "cluster.toml"
         done = CliRunner().invoke(app, ["app", "push", str(tmp_path), "--cluster", str(file)])
         assert done.exit_code == 0 and "main.py" in done.output, done.output
