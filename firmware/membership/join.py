@@ -240,4 +240,4 @@ class Joining:
         message.chip = self.chip
         self._peers.fill(message, now_ms)
         if self._names[raft.id]:
-            message.data += b"\0" + self._names[raft.id].encode()
+            message.data += b"\xff" + self._names[raft.id].encode()

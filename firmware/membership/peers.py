@@ -22,7 +22,7 @@ Any unverified frame may be a replay, so the HELLOs that such frames trigger are
 burst of _BURST, then one every _INTERVAL_MS.
 
     payload of a HELLO   id u8, epoch u24, asks u8, seq u32 for each echo;
-                         then, if the sender has a name, a zero byte and the name in UTF-8
+                         then, if the sender has a name, the byte 255 and the name in UTF-8
 
 `asks` is 0, 1 (respond) or 2 (respond, and other nodes should repeat this challenge). With `seq` 0,
 an entry echoes no frame and is only a challenge; epoch 0 then matches any epoch.
@@ -75,7 +75,7 @@ def _unpack(data: bytes):
     """Yield (id, epoch, asks, seq) for each echo in the payload of a HELLO."""
     for at in range(0, len(data) - _ECHO_SIZE + 1, _ECHO_SIZE):
         src, low, high, asks, seq = unpack_from(_ECHO, data, at)
-        if src == codes.NOBODY:
+        if src == codes.EVERYONE:  # no sender has this id: the name follows
             return
         yield src, low | high << 16, asks, seq
 
@@ -84,7 +84,7 @@ def name_in(hello) -> str:
     """Return the name of the sender of `hello`, or "" if it has no valid one."""
     data = hello.data
     for at in range(0, len(data), _ECHO_SIZE):
-        if data[at] == codes.NOBODY:
+        if data[at] == codes.EVERYONE:
             try:
                 return check_node_name(data[at + 1 :].decode(), hello.src)
             except ValueError:  # includes UnicodeError

@@ -76,7 +76,7 @@ def test_name_whose_hello_was_lost_is_requested():
 
 def test_board_with_a_duplicate_id_does_not_rename_the_node():
     testbed = named()
-    hello = make_message(HELLO, 1, state=LOST, chip=7, data=b"\0other")
+    hello = make_message(HELLO, 1, state=LOST, chip=7, data=b"\xffother")
     testbed[5].driver.joining.on_hello(hello, testbed.now_ms)
     assert names_at(testbed[5])[0] == "shed"
 

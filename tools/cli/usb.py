@@ -132,7 +132,9 @@ def logs(port: Ports = None, every: All = False, cluster: ClusterFile = ""):
 
 @group.command()
 def measure(port: Ports = None):
-    """Compare the boards with our timing model. It takes a minute, and no data is lost.
+    """Compare the boards with our timing model.
+
+    It takes a minute, and no data is lost.
 
     With two boards, it also measures the radio link between them. The results
     are saved in a file. Please send it to us: it contains no secret, password,
