@@ -120,6 +120,11 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.stmt | ast.expr, str]]:
         elif node.attr == "watch":
             if isinstance(parents[call], ast.Expr | ast.Await | ast.For):
                 yield node, "`%s(...)` needs `async for key, value in`" % name
+        elif node.attr == "lock":
+            use = parents[call]
+            match parents[use] if isinstance(use, ast.withitem) else use:
+                case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
+                    yield node, "`%s(...)` needs `async with`" % name
         elif node.attr in _COROUTINES and _is_never_awaited(call, functions[0], parents):
             if isinstance(functions[0], ast.AsyncFunctionDef):
                 yield node, "`%s(...)` needs `await`" % name
