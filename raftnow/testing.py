@@ -17,11 +17,13 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Self
 
+from raftnow.firmware.apps.runner import BLOCKED
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.cluster_config import check_names, check_size
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.boards.apps import sources
+from raftnow.tools.demo.fake_chip import Blocked
 from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
 from raftnow.tools.sim.checks import Violation
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
@@ -245,6 +247,7 @@ class Simulation:
 
         The condition must only read the simulation's state.
         """
+        _check_callable(condition)
         self._conditions.append(condition)
         self._do(self._check_conditions)
 
@@ -258,6 +261,7 @@ class Simulation:
         Raises:
             SimulationFailure: It is still false after `timeout` seconds of simulated time.
         """
+        _check_callable(condition)
         if not self._run(condition, timeout):
             raise self._fail("%s is still false after %g s" % (_describe(condition), timeout))
 
@@ -284,9 +288,10 @@ class Simulation:
         self.kill(node)
         self._do(self._world.start, self.node(node).id)
 
-    def partition(self, *groups: Iterable[_Which]) -> None:
-        """Split the network into `groups`. The nodes that are in no group form another one."""
-        ids = [[self.node(node).id for node in group] for group in groups]
+    def partition(self, *groups: _Which | Iterable[_Which]) -> None:
+        """Split the network into `groups`, each a node or a list. All other nodes form one more."""
+        lists = [[group] if isinstance(group, _Which) else group for group in groups]
+        ids = [[self.node(node).id for node in group] for group in lists]
         rest = [node.id for node in self.nodes if not any(node.id in group for group in ids)]
         self._world.partition([group for group in [*ids, rest] if group])
 
@@ -344,7 +349,10 @@ class Simulation:
         if isinstance(error, Violation):
             self._record(_bug_report(error), error)
         elif not isinstance(error, self._allow):
-            self._record("the app on %s raised %r" % (self.node(node_id).name, error), error)
+            what = "raised %r" % error
+            if isinstance(error, Blocked):
+                what = BLOCKED + ": use `await asyncio.sleep()` to wait, and in long loops"
+            self._record("the app on %s %s" % (self.node(node_id).name, what), error)
 
     def _on_output(self, node_id: int, text: str) -> None:
         node = self.node(node_id)
@@ -355,6 +363,11 @@ class Simulation:
 
 def _bug_report(violation: Violation) -> str:
     return "a bug in raftnow, please report it: %s: %s" % (violation.property, violation.facts)
+
+
+def _check_callable(condition: object) -> None:
+    if not callable(condition):
+        raise TypeError("the condition must be a function: write `lambda:` before it")
 
 
 def _describe(condition: Callable[[], object]) -> str:

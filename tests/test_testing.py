@@ -42,7 +42,8 @@ def test_exception_fails_with_the_traceback_of_the_app(app):
 
 
 def test_blocking_app_fails(app):
-    with pytest.raises(SimulationFailure, match="Blocked"), Simulation(app("time.sleep(5)")) as sim:
+    advice = "blocked.*await asyncio.sleep"
+    with pytest.raises(SimulationFailure, match=advice), Simulation(app("time.sleep(5)")) as sim:
         sim.run(1)
 
 
@@ -121,3 +122,26 @@ def test_writes_of_the_app_are_checked_for_linearizability(app):
             sim.run_until(lambda: sim.get("n") == 3)
             histories.check_linearizability(sim._world)
             sim._world.proposals.pop()
+
+
+@pytest.mark.parametrize("method", ["always", "run_until"])
+def test_condition_that_is_not_a_function_is_rejected(app, method):
+    with Simulation(app("pass"), 1) as sim:
+        with pytest.raises(TypeError, match="lambda"):
+            getattr(sim, method)(sim.get("x") is None)
+        sim.run(0.1)
+
+
+def test_partition_takes_a_single_node_as_a_group(app):
+    with Simulation(app("pass"), ["hall", "shed", "porch"]) as sim:
+        sim.partition("hall")
+        sim.set("x", 1)
+        sim.run(0.5)
+        assert [node.get("x") for node in sim.nodes] == [None, 1, 1]
+
+
+def test_adc_input_outside_its_range_fails(app):
+    with pytest.raises(SimulationFailure, match="from 0 to 1, not 6000"):
+        with Simulation(app("ADC(Pin(34)).read_u16()"), 1) as sim:
+            sim.nodes[0].set_sensor(34, 6000)
+            sim.run(0.5)

@@ -337,7 +337,10 @@ class ADC:
         return "ADC(Pin(%d))" % self._pin
 
     def _share(self):
-        return _chip.read_input(self._pin, "slider", 0.5)
+        share = _chip.read_input(self._pin, "slider", 0.5)
+        if not 0 <= share <= 1:
+            raise ValueError("set the input of a simulated ADC from 0 to 1, not %g" % share)
+        return share
 
     def init(self, atten=ATTN_0DB):
         pass  # the slider covers the whole range, whatever the attenuation
