@@ -31,13 +31,13 @@ def test_body_is_cancelled_until_it_has_left_and_then_lock_lost_is_raised():
             nodes.isolate(node_id)
             for _ in range(3):
                 try:
-                    await asyncio.Event().wait()
+                    await nodes.sleep(600)
                 except asyncio.CancelledError:
                     cancelled.append(nodes.testbed.now_ms)
                     nodes.isolate()  # too late
 
-    assert raises(raftnow.LockLost, nodes.do, stubborn(), 1000)
-    assert cancelled[-1] - cancelled[0] <= 10
+    assert raises(raftnow.LockLost, nodes.do, stubborn(), 2500)
+    assert len(cancelled) == 3 and cancelled[-1] - cancelled[0] <= 10
 
 
 def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
