@@ -5,9 +5,13 @@ CLUSTER stands for the cluster's name:
     raftnow/CLUSTER/online             "online", or "offline" if the other topics may be stale
     raftnow/CLUSTER/store/lamp         the value of the key "lamp"
     raftnow/CLUSTER/store/lamp/set     the command topic: publish a new value here
+    raftnow/CLUSTER/ephemeral/temp     the value of the ephemeral key "temp"; empty while it is gone
     raftnow/CLUSTER/node/3             the state of node 3, as JSON
     raftnow/CLUSTER/leader             the leader's id, or "none"
     raftnow/CLUSTER/result             the result of the last command
+
+The entity of an ephemeral key outlives the key, and is unavailable while its topic is empty. Such
+keys have their own topics so that the next gateway can tell them from deleted keys.
 
 A command is acknowledged to the broker only after it is committed, so if this node fails first, the
 broker redelivers it to the next gateway. Commands are executed one at a time, in order of arrival.
@@ -23,8 +27,21 @@ from raftnow.firmware.gateway.mqtt import (
     STATE_OPTIONS,
     MqttClient,
 )
-from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES, encode_key
-from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
+from raftnow.firmware.store.encoding import (
+    KEY_MAX_BYTES,
+    OWNER_OF,
+    RESERVED,
+    VALUE_MAX_BYTES,
+    encode_key,
+)
+from raftnow.firmware.store.kvstore import (
+    AS_EPHEMERAL,
+    LEASE_SIZE,
+    KeyValueStore,
+    delete_command,
+    set_command,
+    with_header,
+)
 from raftnow.firmware.store.text import HEX, format_text, parse_text
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -48,6 +65,7 @@ _STALE_MAX = const(64)  # retained topics queued for correction; a resync finds 
 _RESYNC_MS = const(30_000)  # minimum interval between resyncs
 _RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
+_EPHEMERAL = "ephemeral"  # the topic level of ephemeral keys
 _TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # the longest value as text, in bytes
 # {type of a value: its default component}
 _COMPONENTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
@@ -77,7 +95,7 @@ class BrokerConnection:
         self._revision = 0  # the store's changes up to this one are published, or covered below
         self._dirty = []  # keys that may differ from what is published
         self._cursor = None  # during a pass over the whole store: the last key that it visited
-        self._stale = []  # outdated retained topics: [(key, component) or (node id, None)]
+        self._stale = []  # outdated retained topics: [(part, key or node id, component)]
         self._needs_resync = False
         self._resync_ms = 0  # no resync before this time
         self._health = {}  # {node id, or 0 for the leader: the last (payload, name)}
@@ -141,12 +159,17 @@ class BrokerConnection:
         store = self._replica.state_machine
         if store.revision == self._revision:
             return
-        changed = store.changed_since(self._revision)
+        changes = store.change_log.since(self._revision)
         self._revision = store.revision
-        if changed is None:
+        if changes is None:
             # A pass over all keys does not find switches that were never set.
-            self._cursor, changed = "", list(self._entities)
-        self._dirty = changed
+            self._cursor, self._dirty = "", list(self._entities)
+            return
+        for _, key in changes:
+            if key[0] == OWNER_OF[0]:  # a key can become ephemeral and keep its value
+                key = key[1:]
+            if key < RESERVED:
+                self._dirty.append(str(key, "utf-8"))
 
     def _publish_next_key(self) -> None:
         """Look at one key that may have changed, and publish it if it has."""
@@ -161,11 +184,18 @@ class BrokerConnection:
         if key is None:
             return
         value, before = self._value(key), self._published.get(key)
-        if type(value) is type(before) and value == before:
+        part, old_part = _part(self._replica.state_machine, key), _part(self._published, key)
+        if type(value) is type(before) and value == before and part == old_part:
             return
+        if old_part == _EPHEMERAL and part != _EPHEMERAL:
+            # It is gone. If an ordinary key has taken its name, that is published next.
+            self._dirty.append(key)
+            part, value = _EPHEMERAL, None
         command = delete_command(key) if value is None else set_command(key, value)
+        if part == _EPHEMERAL:
+            command = with_header(AS_EPHEMERAL, bytes(LEASE_SIZE), command)
         if self._published.apply(command) == codes.COMMITTED:
-            self._publish_change(key, before, value)
+            self._publish_change(key, old_part, before, part, value)
         else:
             self._revision = 0  # outdated values take the space: another pass follows their removal
 
@@ -175,14 +205,14 @@ class BrokerConnection:
         A resync publishes everything again, and makes the broker resend its retained messages.
         """
         if self._stale:
-            key, component = self._stale.pop()
-            if component is None:
+            part, key, component = self._stale.pop()
+            if part == "node":
                 if key not in self._members():
                     self._forget_node(key)
                 return
             value = self._published.get(key)
-            self._publish_value(key, value)
-            if component != self._component(key, value):
+            self._publish_value(part, key, value if part == _part(self._published, key) else None)
+            if part != _EPHEMERAL and component != self._component(key, value):
                 self._forget(component, "store_" + identifier(key))
         elif self._needs_resync and now_ms >= self._resync_ms:
             self._needs_resync = False
@@ -191,23 +221,36 @@ class BrokerConnection:
             self._health, self._revision = {}, 0
             self._client.subscribe({self._base + "+/+": STATE_OPTIONS})
 
-    def _publish_value(self, key: str, value: "Value | None") -> None:
-        topic = "%sstore/%s" % (self._base, level(key))
+    def _publish_value(self, part: str, key: str, value: "Value | None") -> None:
+        topic = "%s%s/%s" % (self._base, part, level(key))
         self._client.publish(topic, _payload(value))
 
-    def _publish_change(self, key, before, value):
-        """Publish that `key` changed from `before` to `value`. None means a missing key."""
-        state = "store/" + level(key)
-        self._publish_value(key, value)
+    def _publish_change(self, key, old_part, before, part, value):
+        """Publish that `key` changed from `before` to `value`. None means a missing key.
+
+        `old_part` and `part` are the topic levels of the two values.
+        """
+        self._publish_value(part, key, value)
+        if part == _EPHEMERAL and value is None:
+            return  # its entity stays
+        if part != old_part and before is not None:
+            self._publish_value(old_part, key, None)
         component, old_component = self._component(key, value), self._component(key, before)
         name = "store_" + identifier(key)
         if old_component != component and old_component:
             self._forget(old_component, name)
-        if not component or type(before) is type(value):
+        if not component or type(before) is type(value) and part == old_part:
             return
-        options = _default_options(component, value)
+        state, options = part + "/" + level(key), _default_options(component, value)
+        if part == _EPHEMERAL:
+            for other in set(_COMPONENTS.values()) - {component}:
+                self._forget(other, name)  # it may have had another type before it was gone
+            has_value = "{{ 'online' if value else 'offline' }}"
+            own = {"topic": self._base + state, "value_template": has_value}
+            options["availability"] = [{"topic": self._base + "online"}, own]
+            options["availability_mode"] = "all"
         if not component.endswith("sensor"):
-            options.update({"command_topic": self._base + state + "/set", "qos": 1})
+            options.update({"command_topic": "%sstore/%s/set" % (self._base, level(key)), "qos": 1})
         options.update(self._entities.get(key, {}))
         options.pop("component", None)
         title = "key " + key if is_decimal(key) else key
@@ -276,6 +319,8 @@ class BrokerConnection:
         }
         if component == "button":  # it has no state
             del config["state_topic"]
+        if "availability" in options:  # Home Assistant rejects an entity that has both
+            del config["availability_topic"]
         config.update(options)
         self._forget(component, name, json.dumps(config))
 
@@ -331,14 +376,14 @@ class BrokerConnection:
         if part == "node" and is_decimal(key) and key[0] != "0":
             node = int(key)
             is_gone = node < codes.FIRST_CLIENT_ID and node not in self._members()
-            return (node, None) if is_gone else None
-        value = self._value(key)
-        if part != "store" or text == _payload(value):
+            return (part, node, None) if is_gone else None
+        value = self._value(key) if part == _part(self._replica.state_machine, key) else None
+        if part not in ("store", _EPHEMERAL) or text == _payload(value):
             return None
         component = self._component(key, before)
         is_new = self._published.get(key) is None
         is_replaced_anyway = is_new and component == self._component(key, value)
-        return None if is_replaced_anyway else (key, component)
+        return None if is_replaced_anyway else (part, key, component)
 
     def _change(self, now_ms):
         """Propose, retry or finish the first queued command."""
@@ -380,6 +425,13 @@ class BrokerConnection:
         self._client.publish(self._base + "result", result, False)
         if number:  # the broker waits for an acknowledgement
             self._client.acknowledge(number)
+
+
+def _part(store: KeyValueStore, key: str) -> str:
+    """Return the topic level under which the value of `key` in `store` is published."""
+    lease_key = OWNER_OF + key.encode()
+    records, _ = store.records(lease_key, lease_key + b"\0", store.bytes_max)
+    return _EPHEMERAL if records else "store"
 
 
 def _payload(value: "Value | None") -> str:

@@ -105,6 +105,67 @@ def test_entity_of_a_node_has_its_name_and_shows_whether_it_is_online():
     testbed.until(lambda: json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
 
 
+TEMP_CONFIG = "homeassistant/number/raftnow_demo/store_temp/config"
+
+
+def set_ephemeral(testbed, number, value):
+    """Set the ephemeral key "temp" on a node, and run until it is published."""
+    replica = testbed[number].driver.replica
+    command = replica.load_leases().as_ephemeral(set_command("temp", value))
+    replica.propose(command, lambda *result: None)
+    testbed.until(lambda: testbed.retained("ephemeral/temp") == str(value))
+    testbed.run(200)
+
+
+def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
+    testbed = GatewayTestbed()
+    owner = testbed.other_than(testbed.gateway_id())
+    set_ephemeral(testbed, owner, 21)
+    config = json.loads(testbed.broker.kept[TEMP_CONFIG])
+    topics = [one["topic"] for one in config["availability"]]
+    assert topics == ["raftnow/demo/online", "raftnow/demo/ephemeral/temp"]
+    assert config["state_topic"] == topics[1] and config["availability_mode"] == "all"
+    assert "availability_topic" not in config
+    testbed.kill(owner)
+    testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
+    testbed.start(owner)
+    testbed.run(1000)
+    set_ephemeral(testbed, owner, 22)
+    assert (TEMP_CONFIG, "") not in testbed.broker.said
+    set_ephemeral(testbed, owner, "warm")
+    assert TEMP_CONFIG not in testbed.broker.kept, "another type has another entity"
+
+
+def test_next_gateway_keeps_the_entity_of_an_ephemeral_key_that_expired_meanwhile():
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    set_ephemeral(testbed, first, 21)
+    testbed.broker.reason = 0x88  # server unavailable
+    testbed.kill(first)
+    testbed.until(lambda: testbed.leader().driver.state_machine.get("temp") is None)
+    assert testbed.retained("ephemeral/temp") == "21"
+    testbed.broker.reason = 0
+    testbed.start(first)
+    testbed.until(lambda: testbed.retained("ephemeral/temp") is None, 70_000)
+    testbed.run(200)
+    assert (TEMP_CONFIG, "") not in testbed.broker.said
+
+
+def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
+    testbed = GatewayTestbed()
+    owner = testbed.other_than(testbed.gateway_id())
+    testbed.request_write("temp", "21")
+    testbed.until(lambda: testbed.retained("store/temp") == "21")
+    set_ephemeral(testbed, owner, 21)
+    assert testbed.retained("store/temp") is None
+    assert "availability" in json.loads(testbed.broker.kept[TEMP_CONFIG])
+    testbed[owner].driver.replica.leases.release_all()
+    testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
+    testbed.request_write("temp", "21")
+    testbed.until(lambda: "availability" not in json.loads(testbed.broker.kept[TEMP_CONFIG]))
+    assert testbed.retained("store/temp") == "21" and (TEMP_CONFIG, "") not in testbed.broker.said
+
+
 def test_follower_becomes_the_active_gateway():
     testbed = GatewayTestbed()
     assert testbed.gateway_id() not in (0, testbed.leader().number)
