@@ -168,6 +168,8 @@ def _state(model, link):
     state += "  ·  %s online" % counted(online, len(model.nodes))
     if model.commit_index is not None:
         state += "  ·  committed to %d" % model.commit_index
+    for lock, holder in model.lock_holders().items():
+        state += "  ·  %s holds %s" % (model.label(holder), lock)
     return state + ("  ·  ⚠ %d alarms" % model.alarms if model.alarms else "")
 
 

@@ -35,6 +35,8 @@ class NodeState:
     digest: int | None = None
     store: dict[Key, Value] | None = None  # as of entry `values_index`
     values_index: int | None = None
+    lock_holders: dict[str, int] = field(default_factory=dict)  # lock: node id, as of `store`
+    ephemeral_owners: dict[Key, int] = field(default_factory=dict)  # key: node id, as of `store`
     changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
     heap: int | None = None  # bytes free
     uptime_s: int | None = None

@@ -235,28 +235,54 @@ def _fact(model, node, tip, read) -> Cell:
 
 # Stores.
 
+_NO_STORE = Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
+
 
 def of_stores(model: Model, now_ms: float) -> list[Line]:
-    """Return the rows of the Store panel: one per key, with a column per node.
+    """Return the rows of the Store panel: one per key, then one per lock; a column per node.
 
     A value that differs from the most up-to-date store is marked by a symbol and a colour.
     """
     newest = model.reference()
-    keys = model.keys()
-    if not keys:
+    keys, owners = model.keys(), model.ephemeral_owners()
+    locks = sorted({name for node in model.nodes.values() for name in node.lock_holders})
+    if not keys and not locks:
         why = "The store is empty." if newest else "No node has sent its store yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
     lines = []
     for key in keys:
         cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
-        name = shortened(printable(str(key)))
-        lines.append(Line(name, f"{key_text(key)}; click to change", cells))
+        name, tip = shortened(printable(str(key))), f"{key_text(key)}; click to change"
+        if key in owners:
+            owner = model.label(owners[key])
+            name += f" (owner: {owner})"
+            tip = f"{key_text(key)} is ephemeral: it disappears when {owner} or its app stops"
+        lines.append(Line(name, tip, cells))
+    for lock in locks:
+        cells = [_holder(model, model.nodes[node], lock) for node in model.node_ids()]
+        tip = "The holder of this lock, according to each node."
+        lines.append(Line(f"lock {shortened(printable(lock))}", tip, cells))
     return lines
+
+
+def _holder(model: Model, node: NodeState, lock: str) -> Cell:
+    if node.store is None:
+        return _NO_STORE
+    holder = node.lock_holders.get(lock)
+    text, tip = NOTHING, "free"
+    if holder is not None:
+        tip = f"held by {model.label(holder)}"
+        is_wide = len(model.nodes) <= WORDS_MAX
+        text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
+    tip, ground = f"{tip}, after entry {node.values_index}", "field"
+    if not node.outdated and holder != model.lock_holders().get(lock):
+        text, ground = f"≠ {text}", "differs"
+    return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
 
 
 def _held(model, node, key, newest, now_ms) -> Cell:
     if node.store is None:
-        return Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
+        return _NO_STORE
     value = node.store.get(key)
     text = NOTHING if value is None else printable(format_text(value))
     tip = f"{value_text(value)}, after entry {node.values_index}"

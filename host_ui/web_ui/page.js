@@ -71,6 +71,7 @@ function show(now) {
   showTime(now.time);
   showLesson(now.lesson);
   showKeys(now.keys);
+  showLocks(now.locks);
   if (now.is_new) $("events").replaceChildren();
   log($("events"), now.events.map(([ms, kind, text]) => event(ms, kind, text)), EVENTS_MAX);
   for (const [kind, text] of now.notices) {
@@ -156,9 +157,10 @@ $("moment").oninput = () => sendCommand("go", $("moment").valueAsNumber);
 
 function showKeys(keys) {
   renew($("keys"), keys, () =>
-    keys.map(([key, value, others]) => {
+    keys.map(([key, value, others, owner]) => {
       const change = make("button", { ariaLabel: `${key}: ${value}. Change it` });
       change.append(make("span", { textContent: key }), make("b", { textContent: value }));
+      if (owner) change.firstChild.append(make("i", { textContent: ` ephemeral, owner: ${owner}` }));
       if (others.length) change.append(make("small", { textContent: `not yet on ${others.join(", ")}` }));
       change.onclick = () => {
         $("key").value = key;
@@ -167,6 +169,12 @@ function showKeys(keys) {
       };
       return make("li", {}, change);
     }),
+  );
+}
+
+function showLocks(locks) {
+  renew($("locks"), locks, () =>
+    locks.map(([name, holder]) => make("li", { textContent: `${holder} holds the lock ${name}` })),
   );
 }
 

@@ -73,6 +73,7 @@ class Presenter:
             "nodes": [self._node(seen, model, now_ms) for _, seen in sorted(scene.nodes.items())],
             "groups": scene.groups,
             "keys": self._keys(model),
+            "locks": [[name, model.label(node)] for name, node in model.lock_holders().items()],
             "is_new": is_new,
             "events": [[e.at_ms - player.history.first_ms, e.kind, e.text] for e in events],
             "marks": [[sign_of(mark), mark.src, mark.dst] for mark in marks[-MARKS_MAX:]],
@@ -110,8 +111,8 @@ class Presenter:
         }
 
     def _keys(self, model):
-        """Return [key, value, ids of the nodes whose value differs] for each key."""
-        newest = model.reference()
+        """Return [key, value, ids of nodes that differ, owner if ephemeral] for each key."""
+        newest, owners = model.reference(), model.ephemeral_owners()
         if newest is None:
             return []
         return [
@@ -119,6 +120,7 @@ class Presenter:
                 str(key),
                 format_text(newest[1][key]),
                 [node for node in model.node_ids() if model.differs(node, key, newest[1])],
+                model.label(owners[key]) if key in owners else None,
             ]
             for key in model.keys()
             if key in newest[1]

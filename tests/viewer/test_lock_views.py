@@ -1,0 +1,68 @@
+"""Each view shows who holds a lock, and whose an ephemeral key is."""
+
+import pytest
+
+from raftnow.host_ui import terminal
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.viewer import tables
+from raftnow.host_ui.web_ui.presenter import Presenter
+from raftnow.tools.boards import status
+from raftnow.tools.build import ROOT
+from tests.demo_cluster import DemoCluster
+
+NAMES = ["house", "shed", "gate"]
+PUMP = (ROOT / "examples" / "pump.py").read_bytes()
+APP = b"""
+import pump
+
+async def main(cluster):
+    await cluster.set("up/" + cluster.node.name, True, ephemeral=True)
+    await pump.main(cluster)
+"""
+
+
+@pytest.fixture
+def demo():
+    cluster = DemoCluster(3, names=NAMES)
+    cluster.world.own_app = {"app": APP, "pump": PUMP}
+    with cluster:
+        cluster.sleep(1)
+        yield cluster
+
+
+def pumping(demo: DemoCluster) -> int:
+    """Return the id of the node whose output is on."""
+    (node,) = [n for n, parts in demo.world.parts().items() if parts and parts[0]["level"]]
+    return node
+
+
+def test_status_names_the_holder_and_the_owners(demo):
+    found = status.collect(demo.cluster)
+    assert found["locks"] == {"pump": pumping(demo)}
+    assert found["ephemeral_keys"] == {"up/house": 1, "up/shed": 2, "up/gate": 3}
+    lines = list(status.lines(found))
+    assert "%s holds the lock pump" % NAMES[pumping(demo) - 1] in lines
+    assert "ephemeral keys of shed: up/shed" in lines
+
+
+def test_views_follow_a_lock_to_its_next_holder(demo):
+    live = Live(demo.cluster.name, 0)
+    with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
+        presenter = Presenter(link, live)
+        link.run(lambda: False, 2)
+        first = pumping(demo)
+        assert live.model.lock_holders() == {"pump": first}
+        demo.kill(first)
+        link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
+        holder, dead = NAMES[pumping(demo) - 1], NAMES[first - 1]
+        view = presenter.view_state()
+        assert "%s holds pump" % holder in terminal._state(live.model, link)
+        link.run(lambda: False, 1)
+        rows = {row.head: row.cells for row in tables.of_stores(live.model, link.now_ms())}
+    assert view["locks"] == [["pump", holder]]
+    owners = {key: owner for key, _, _, owner in view["keys"] if owner}
+    assert owners == {"up/" + name: name for name in NAMES if name != dead}
+    assert "up/%s (owner: %s)" % (holder, holder) in rows
+    expected = ["≠ " + dead if name == dead else holder for name in NAMES]
+    assert [cell.text for cell in rows["lock pump"]] == expected
