@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from raftnow.raft.interfaces import Key, Value
 
-    Bytes = bytes | bytearray
+    Bytes = bytes | bytearray | memoryview
 
 KEY_MAX_BYTES = const(32)
 VALUE_MAX_BYTES = const(128)

@@ -80,7 +80,8 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, qtbot, tmp_pat
     shortcuts = [key.toString() for one in window.actions() for key in one.shortcuts()]
     shortcuts = [key for key in shortcuts if key]
     assert len(shortcuts) == len(set(shortcuts)), "Qt ignores a key with two actions"
-    for name, key in sorted(rows, key=lambda row: row[0] == "quit"):
+    # A paused node would not respond to the shortcuts that follow.
+    for name, key in sorted(rows, key=lambda row: (row[0] == "quit", row[0] == "stall")):
         prepare(window, name)
         qtbot.waitUntil(window.isActiveWindow)
         # The previous shortcut may have stopped the leader. On a busy host, nodes may also be

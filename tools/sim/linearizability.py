@@ -168,7 +168,9 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     if parsed is None:
         return store, BAD_COMMAND, None
     kind, key, arguments = parsed
-    changes, expect, total = {key: arguments[-1] if arguments else None}, {}, None
+    changes: dict = {key: arguments[-1] if arguments else None}
+    expect: dict = {}
+    total = None
     if kind == "update":
         changes, expect = arguments
     elif kind == "cas":
