@@ -1,7 +1,7 @@
 """raftnow: a replicated key-value store for ESP32 boards, with Raft over ESP-NOW.
 
 This is the only module that users import. An app is a file with `async def main(cluster)`, which
-every node runs: see `Cluster`.
+every node runs: see `Cluster`. A script on a host uses the same store through `connect()`.
 
 In a clone, the subpackages are symbolic links to the top-level folders of the same names. In the
 wheel and on a board they are ordinary folders. This file also runs on every board and in the
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
         Unavailable,
     )
     from raftnow.firmware.lock import Lock
+    from raftnow.tools.connect import connect as connect  # not in __all__: boards lack it
 
 try:
     from raftnow import raft  # noqa: F401
@@ -45,6 +46,11 @@ except ImportError:
 
 def __getattr__(name: str):
     """Import a public name on first use, so that commands and nodes without an app load less."""
+    if name == "connect":
+        import sys
+
+        if sys.implementation.name != "micropython":
+            return __import__("raftnow.tools.connect", None, None, [name]).connect
     if name not in __all__:
         raise AttributeError("module 'raftnow' has no attribute '%s'" % name)
     module = {"Cluster": "cluster", "Node": "cluster", "Lock": "lock"}.get(name, "errors")

@@ -11,6 +11,7 @@ that the nodes are simulated, and those in this process use the simulator's cloc
 slows a test down, but causes no election and no timeout.
 """
 
+import asyncio
 import contextlib
 import itertools
 import socket
@@ -26,7 +27,7 @@ import pytest
 
 from raftnow.collector import protocol
 from raftnow.host_ui import watch
-from raftnow.host_ui.client import link, simulated
+from raftnow.host_ui.client import connection, link, simulated
 from raftnow.raft.message import FORWARD
 from raftnow.tools.demo.demo import STEP_S, Demo
 from raftnow.tools.demo.world import LiveWorld, random_ranges
@@ -86,8 +87,8 @@ class DemoCluster(Demo):
     """`nodes` nodes whose configs have `settings`.
 
     Args:
-        threaded: If false, time passes only while a blocking client waits, and as fast as the host
-            can simulate it. An event loop or another process needs the demo's thread.
+        threaded: If false, time passes only while a client waits, and as fast as the host
+            can simulate it. A GUI, a web server or another process needs the demo's thread.
     """
 
     def __init__(self, nodes: int = 5, threaded: bool = False, names=(), **settings):
@@ -124,7 +125,13 @@ class DemoCluster(Demo):
         self._patch.setattr(link, "select", SimpleNamespace(select=lambda *a: self.sleep(a[-1])))
         if self._threaded:
             super().__enter__()
+        else:
+            self._patch.setattr(connection, "pause", self._pause)
         return self
+
+    async def _pause(self) -> None:
+        self.sleep(connection.TICK_S)
+        await asyncio.sleep(0)
 
     def __exit__(self, *_) -> None:
         if self._threaded:

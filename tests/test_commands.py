@@ -12,10 +12,12 @@ import typer
 from typer.testing import CliRunner
 
 from raftnow.collector import protocol
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client import link
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
+from raftnow.tools import connect
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import apps, faults, store, view
@@ -56,23 +58,50 @@ def test_bare_fault_name_suggests_the_fault_command():
 
 def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_path, monkeypatch):
     """A running demo takes precedence, so that experiments cannot change a real store."""
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    monkeypatch.setattr(connect, "is_running", lambda path: False)
     code, output = raftnow("get", "--json")
-    assert code == 0 and json.loads(output)["leader"] == 1
+    assert code == 0 and json.loads(output) == dict.fromkeys("01234", 0)
     (tmp_path / "below").mkdir()
     monkeypatch.chdir(tmp_path / "below")
     code, output = raftnow("get", "1")
-    assert code == 0 and output.split()[-4:] == ["1", "0", "0", "0"]
-    monkeypatch.setattr(commands, "is_running", lambda path: True)
-    assert commands.find_cluster("") == str(commands.CLUSTER_FILE)
+    assert (code, output) == (0, "0\n")
+    monkeypatch.setattr(connect, "is_running", lambda path: True)
+    assert commands.find_cluster("") == str(connect.CLUSTER_FILE)
     assert commands.find_cluster("other.toml") == "other.toml"
 
 
 @pytest.mark.parametrize("words", ["get 99", "lesson nowhere"])
 def test_a_missing_key_or_lesson_gives_an_error(garden, monkeypatch, words):
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    monkeypatch.setattr(connect, "is_running", lambda path: False)
     code, output = raftnow(*words.split())
     assert code == 1 and "there is no " in output and words.split()[1] in output
+
+
+def test_get_prints_the_value_and_nothing_else(garden):
+    def run(words):
+        done = CliRunner().invoke(cli.app, [*words.split(), "--cluster", "cluster.toml"])
+        return done.exit_code, done.stdout
+
+    for key, text in (("door", "ajar"), ("goal", "21.5"), ("lamp", "true"), ("raw", "hex:01ff")):
+        assert run("set %s %s --node 2" % (key, text))[1].startswith("committed as entry")
+        assert run("get " + key) == (0, text + "\n")
+    assert run("get door --json") == (0, '"ajar"\n')
+    assert run("get")[1].split()[-4:] == ["lamp", "true", "raw", "hex:01ff"]
+    assert run("get nothing") == run("set door shut --if open") == run("add door 1") == (1, "")
+
+
+def test_watch_prints_one_json_line_per_change(garden):
+    write = set_command("raw", b"\1")
+    leader = garden.nodes[1].driver.replica
+    garden.world.at(
+        garden.world.now_us + 1_500_000,
+        lambda _: garden.world.touch(1, lambda _: leader.propose(write, lambda *_: None)),
+        None,
+    )
+    code, output = raftnow("watch", "--json", "--seconds", "3", "--cluster", "cluster.toml")
+    changes = [{"key": key, "value": 0} for key in "01234"]
+    changes.append({"key": "raw", "value": {"bytes": "01"}})
+    assert code == 0 and list(map(json.loads, output.splitlines())) == changes
 
 
 LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seconds 2"
@@ -85,7 +114,7 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     if words != "status":  # `status` finishes before the collector timeout anyway
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    monkeypatch.setattr(connect, "is_running", lambda path: False)
     for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
         monkeypatch.setattr(module, name, 4)
     known = ClusterConfig.load()
@@ -102,7 +131,7 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
 
 def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
     """After 'set light dim', 'set light 0' stores the string "0", which is truthy in an app."""
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    monkeypatch.setattr(connect, "is_running", lambda path: False)
     assert "holds a string" not in raftnow("set", "light", "dim")[1]
     code, output = raftnow("set", "light", "0")
     assert code == 0 and "for an integer, delete it first" in output
@@ -122,7 +151,7 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
             cli.main()
         return "".join(capsys.readouterr())
 
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    monkeypatch.setattr(connect, "is_running", lambda path: False)
     (tmp_path / "scenario.txt").write_text("# %s\nnodes 3\n----\nok\n" % ESCAPE)
     (tmp_path / "wrong.txt").write_text("%s 3\n" % ESCAPE)
     (tmp_path / "backup.json").write_text(json.dumps({"values": {ESCAPE: 1}}))

@@ -138,6 +138,7 @@ class Client:
         self._request = self._draw_number()
         self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
         self._reads = ClientReads(self._send, self._new_request)
+        self.polls_in_background = True  # keeps `stores` and the nodes' status up to date
         self.frames = 0  # number of frames that the collector has delivered
         self.other_versions = {}  # {node: protocol version} of nodes whose version differs
         self.names: dict[int, str] = {}  # {node: its name, or "" if it has none}
@@ -200,7 +201,8 @@ class Client:
         self._commands.tick(now_ms)
         self._reads.tick(now_ms, COMMAND_TIMEOUT_MS)
         last_seen_ms = self.subscription.last_seen_ms
-        if last_seen_ms is not None and now_ms - last_seen_ms <= COLLECTOR_SILENT_MS:
+        has_collector = last_seen_ms is not None and now_ms - last_seen_ms <= COLLECTOR_SILENT_MS
+        if has_collector and self.polls_in_background:
             self._reads.poll(now_ms)
 
     def datagram(self, data: bytes, now_ms: int) -> None:
@@ -333,6 +335,13 @@ class Client:
             ValueError: If the node id is invalid.
         """
         return self._reads.start(node, now_ms, level, part, keys)
+
+    def cancel(self, request: Command | Reading, now_ms: int) -> None:
+        """Do not send `request` again. A write that was sent may still be committed."""
+        if isinstance(request, Reading):
+            self._reads.cancel(request)
+        elif not request.finished:
+            self._commands.give_up(request, now_ms)
 
     def _start(self, node, now_ms, words, **fields):
         if node is not None:

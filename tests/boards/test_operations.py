@@ -303,7 +303,7 @@ def write_and_read(demo):
         done = raftnow(demo, *words)
         assert output in done.output and done.exit_code == ("committed" not in output), done.output
     read = json.loads(raftnow(demo, "get", "2", "--node", "2", "--json").stdout)
-    assert read["nodes"]["2"]["value"] == -4
+    assert read == -4
     watched = raftnow(demo, "watch", "--seconds", "2")
     assert "node" in watched.stdout and not watched.stderr, watched
 

@@ -193,11 +193,11 @@ def test_command_line_reads_writes_and_transfers_leadership(demo, link, tmp_path
         return done.output
 
     assert raftnow("set 2 34").startswith("committed as entry ")
-    assert raftnow("get 2").split()[-6:] == ["2", *["34"] * 5]
+    assert raftnow("get 2") == "34\n"
     raftnow("add 2 -4")
     raftnow("set 2 31 --if 30")
     assert "compare-and-set failed" in raftnow("set 2 32 --if 30", 1)
-    assert '"values": {"0": 0, "1": 0, "2": 31,' in raftnow("get --node 4 --json")
+    assert '{"0": 0, "1": 0, "2": 31,' in raftnow("get --node 4 --json")
     assert "integer" in raftnow("set 2 ON", 1)
     victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(WAIT_S))
     assert raftnow("transfer %d" % victim) == "node %d is the leader\n" % victim

@@ -12,24 +12,17 @@ from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.build import ROOT
-from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
+from raftnow.tools.connect import default_cluster_file, nearest_cluster_file
 
 
 def find_cluster(named: str) -> str:
-    """Return the path of the cluster file to use.
-
-    In order of preference: `named`, the running demo's file, or cluster.toml in the current folder
-    or its nearest ancestor.
-    """
+    """Return the path of the cluster file to use: `named`, or else the default one."""
     if named:
         return named
-    here = pathlib.Path.cwd()
-    nearest = next((f / PATH for f in (here, *here.parents) if (f / PATH).exists()), PATH)
-    if not is_running(CLUSTER_FILE):
-        return str(nearest)
-    if nearest.exists():
+    path, nearest = default_cluster_file(), nearest_cluster_file()
+    if path != nearest and nearest.exists():
         progress("using the running demo; for your own boards, add --cluster %s" % nearest)
-    return str(CLUSTER_FILE)
+    return str(path)
 
 
 ClusterFile = Annotated[

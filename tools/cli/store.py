@@ -1,28 +1,33 @@
 """Commands that read and change the store."""
 
+import asyncio
 import json
+import math
 import sys
-from typing import Annotated
+from collections.abc import Awaitable, Callable
+from typing import Annotated, TypeVar
 
 import typer
 
+import raftnow
+from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.connection import Connection
 from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.client.store_text import (
     key_text,
     natural_order,
-    read_key,
     read_values,
     to_json,
     value_text,
 )
-from raftnow.raft.message import STALE
 from raftnow.tools.boards import backup as backups
 from raftnow.tools.boards import table
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Json, Yes, connect, fail, progress
 
 group = typer.Typer()
+T = TypeVar("T")
 ANSWER_S = 10
 SHOWN = 10  # 'restore' lists at most this many changes
 
@@ -32,6 +37,22 @@ Value = Annotated[
 ]
 Delta = Annotated[str, typer.Argument(help="An integer, which may be negative.")]
 NUMBERS = {"ignore_unknown_options": True}  # so that -4 is parsed as a value, not as an option
+Through = Annotated[
+    int | None, typer.Option("--node", help="Use only this node, instead of the leader.")
+]
+
+
+def run(cluster: str, node: int | None, action: Callable[[Connection], Awaitable[T]]) -> T:
+    """Connect, and return the result of `action`. Exit with a message if it fails."""
+
+    async def connected() -> T:
+        async with raftnow.connect(cluster, timeout_s=ANSWER_S, node=node) as store:
+            return await action(store)
+
+    try:
+        return asyncio.run(connected())
+    except (raftnow.Error, ValueError) as error:
+        fail(error)
 
 
 @group.command()
@@ -39,52 +60,28 @@ def get(
     key: Annotated[
         str, typer.Argument(help="The name or number of a key. Omit it to show all keys.")
     ] = "",
-    node: Annotated[
-        int,
-        typer.Option(
-            help="Do a linearizable (up-to-date) read through this node.", show_default=False
-        ),
-    ] = 0,
+    stale: Annotated[
+        bool, typer.Option("--stale", help="Read any one node's copy, which needs no quorum.")
+    ] = False,
+    node: Through = None,
     as_json: Json = False,
     cluster: ClusterFile = "",
 ):
-    """Show the keys and values that each node holds."""
-    with connect(cluster) as link:
-        try:
-            wanted = read_key(key) if key else None
-            if node:
-                link.wait_leader(ANSWER_S)
-                reading = link.read(node, ANSWER_S)
-                store = reading.values_as(dict)
-                if store is None:
-                    fail(reading.reason)
-                held = {node: (reading.applied_index, store)}
-            else:
-                node_ids = set(ClusterConfig.load(cluster).nodes)
-                link.run(lambda: node_ids <= set(link.stores()), ANSWER_S / 2)
-                held = link.stores()
-                if not held:
-                    fail(link.diagnosis() or "no node answers: run 'raftnow status' for details")
-        except ValueError as error:
-            fail(error)
-        leader = link.leader()
-    if as_json:
-        nodes = {
-            node_id: {"applied_index": applied}
-            | ({"value": values.get(wanted)} if key else {"values": values})
-            for node_id, (applied, values) in held.items()
-        }
-        echo(json.dumps({"leader": leader, "nodes": nodes}, default=to_json))
+    """Print the value of a key, or all keys and values."""
+    if key:
+        value = run(cluster, node, lambda store: store.get(key, stale=stale))
+        if value is None:
+            fail("there is no key %s: 'raftnow get' shows all keys" % value_text(key))
+        echo(json.dumps(value, default=to_json) if as_json else format_text(value))
         return
-    columns = [values for _, values in held.values()]
-    if wanted is not None and not any(wanted in column for column in columns):
-        fail("there is no key %s: 'raftnow get' shows all keys" % value_text(wanted))
-    keys = [wanted] if key else sorted(set().union(*columns), key=natural_order)
-    rows = [["", *("node %d" % node_id for node_id in held)]]
-    for one in keys:
-        values = [value_text(column[one]) if one in column else "-" for column in columns]
-        rows.append([printable(str(one)), *values])
-    echo("\n".join(table(rows)))
+    values = dict(run(cluster, node, lambda store: store.items(stale=stale)))
+    if as_json:
+        echo(json.dumps(values, default=to_json))
+    elif values:
+        keys = sorted(values, key=natural_order)
+        echo("\n".join(table([[printable(one), value_text(values[one])] for one in keys])))
+    else:
+        progress("the store is empty")
 
 
 @group.command(name="set", context_settings=NUMBERS)
@@ -95,48 +92,73 @@ def set_value(
         str | None,
         typer.Option("--if", help="Only if this is the current value ('nothing': no such key)."),
     ] = None,
+    node: Through = None,
     cluster: ClusterFile = "",
 ):
     """Set a key to a value, on all nodes."""
-    if only_if is None:
-        change(cluster, "set", key, value)
-    change(cluster, "cas", key, only_if, value)
+
+    async def write(store: Connection) -> None:
+        present = await store.get(key)  # its type decides how the text is parsed
+        if only_if is None:
+            (new,) = read_values("set", present, value)
+            assert new is not None
+            await store.set(key, new)
+        else:
+            expected, new = read_values("cas", present, only_if, value)
+            if not await store.cas(key, expected, new):
+                raise raftnow.Rejected("compare-and-set failed: the current value is different")
+        if isinstance(new, str) and value.lstrip("+-").isdigit():
+            text = "%s holds a string, so the new value is a string, too"
+            progress(text % key_text(key) + ": for an integer, delete it first")
+
+    change(cluster, node, write)
 
 
 @group.command(context_settings=NUMBERS)
-def add(key: Key, delta: Delta, cluster: ClusterFile = ""):
+def add(key: Key, delta: Delta, node: Through = None, cluster: ClusterFile = ""):
     """Add to an integer value atomically."""
-    change(cluster, "add", key, delta)
+
+    async def write(store: Connection) -> None:
+        (number,) = read_values("add", None, delta)
+        assert isinstance(number, int)
+        await store.add(key, number)
+
+    change(cluster, node, write)
 
 
 @group.command()
-def delete(key: Key, cluster: ClusterFile = ""):
+def delete(key: Key, node: Through = None, cluster: ClusterFile = ""):
     """Delete a key and its value."""
-    change(cluster, "delete", key)
+    change(cluster, node, lambda store: store.delete(key))
 
 
-def change(cluster, what, key, *texts):
-    """Perform the write `what`, print its result, and exit."""
-    with connect(cluster) as link:
-        try:
-            key = read_key(key)
-            values = []
-            if texts:  # the current value decides whether they are integers or strings
-                reading = link.read(link.wait_leader(ANSWER_S), ANSWER_S, STALE)
-                store = reading.values_as(dict)
-                if store is None:
-                    fail(reading.reason)
-                values = read_values(what, store.get(key), *texts)
-            command = link.ask(what, None, key, values, ANSWER_S)
-        except ValueError as error:
-            fail(error)
-    echo(command.text)
-    if values and isinstance(values[-1], str) and texts[-1].lstrip("+-").isdigit():
-        text = (
-            "%s holds a string, so the new value is a string, too: for an integer, delete it first"
-        )
-        progress(text % key_text(key))
-    raise typer.Exit(0 if command.state == "committed" else 1)
+def change(cluster: str, node: int | None, write: Callable[[Connection], Awaitable]) -> None:
+    """Perform a `write`, and print the log entry that it became."""
+
+    async def written(store: Connection) -> str:
+        await write(store)
+        assert store.last_write is not None
+        return store.last_write.text
+
+    echo(run(cluster, node, written))
+
+
+def print_changes(cluster: str, seconds: float) -> None:
+    """Print each key and then each change as a line of JSON, for `seconds` or, if 0, forever."""
+
+    async def follow(store: Connection) -> None:
+        async for key, value in store.watch():
+            echo(json.dumps({"key": key, "value": value}, default=to_json), sys.stdout)
+
+    async def follow_for_a_time(store: Connection) -> None:
+        tasks = map(asyncio.create_task, (follow(store), store.sleep(seconds or math.inf)))
+        done, pending = await asyncio.wait(list(tasks), return_when=asyncio.FIRST_COMPLETED)
+        for task in pending:
+            task.cancel()
+        for task in done:
+            task.result()
+
+    run(cluster, None, follow_for_a_time)
 
 
 @group.command()

@@ -190,9 +190,20 @@ def watch(
     seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
     record: Annotated[str, typer.Option(help="Also record all frames to this new file.")] = "",
     plain: Plain = False,
+    as_json: Annotated[
+        bool, typer.Option("--json", help="Print each key, then each change, as a line of JSON.")
+    ] = False,
 ):
     """Show your cluster in the terminal."""
-    show(ClusterConfig.load(cluster), seconds, plain, record)
+    if not as_json:
+        show(ClusterConfig.load(cluster), seconds, plain, record)
+        return
+    if record:
+        fail("--json cannot record: run a second 'raftnow watch' with --record")
+    from raftnow.tools.cli.store import print_changes
+
+    with quietly():
+        print_changes(cluster, seconds)
 
 
 @group.command()

@@ -1,0 +1,172 @@
+"""The store API for scripts on a host, on top of a `Link`. `raftnow.connect()` creates it."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+from raftnow.firmware.errors import Indeterminate, Unavailable
+from raftnow.firmware.store.api import StoreApi
+from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.mirror import KeyRange, key_range
+from raftnow.host_ui.client.reads import REACHABLE_MS
+from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, Command, Reading
+from raftnow.host_ui.client.store_text import store_of
+from raftnow.raft.message import BUSY, LINEARIZABLE, NO_LEADER, STALE
+
+TICK_S = 0.01
+AGAIN_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
+PATIENCE_MS = 1500  # a read that does not advance for this long moves to another node
+
+
+async def pause() -> None:
+    """Wait before the next poll. Waiting for the socket instead is not possible on Windows."""
+    await asyncio.sleep(TICK_S)
+
+
+class Connection(StoreApi):
+    """A connection from a host to the store of a cluster. It has the same methods as an app has.
+
+    A host has no copy of its own, so a stale read asks any one node, and raises Unavailable if none
+    answers. `watch` follows a copy that the connection keeps from its first use on.
+
+    Args:
+        link: The link to the cluster, which `close` closes.
+        timeout_s: How long a call waits for a quorum.
+        node: The only node to use, or None for any node.
+
+    Attributes:
+        last_write: The write that finished last, with its log index and its duration.
+    """
+
+    def __init__(self, link: Link, timeout_s: float, node: int | None = None) -> None:
+        self.last_write: Command | None = None
+        self._link = link
+        self._client = link.client
+        self._client.polls_in_background = False
+        self._timeout_ms = 1000 * timeout_s
+        self._node = node
+        self._copy = store_of(b"")
+        self._copy_index = -1  # the applied index of `_copy`; -1 before the first read
+        self._follower: asyncio.Task | None = None
+
+    async def open(self) -> None:
+        """Wait for a frame from any node. Raises Unavailable, with a diagnosis, if none comes."""
+        link, client = self._link, self._client
+        await self._wait(lambda: client.nodes or link.silence_reason(), self._timeout_ms)
+        if not client.nodes:
+            raise self._unavailable("no node answers")
+
+    def close(self) -> None:
+        """Stop following the store, and close the link."""
+        if self._follower is not None:
+            self._follower.cancel()
+        self._link.close()
+
+    async def sleep(self, seconds: float) -> None:
+        """Wait for `seconds` of the cluster's time, which a demo may slow down or pause."""
+        await self._wait(lambda: False, 1000 * seconds)
+
+    async def _wait(self, is_done: Callable[[], object], timeout_ms: float = float("inf")) -> None:
+        """Poll the link until `is_done()`, or for `timeout_ms`."""
+        end_ms = self._link.now_ms() + timeout_ms
+        await asyncio.sleep(0)
+        while True:
+            self._link.poll()
+            self._client.finished()
+            if is_done() or self._link.now_ms() >= end_ms:
+                return
+            await pause()
+
+    def _unavailable(self, why: str) -> Unavailable:
+        return Unavailable(self._link.diagnosis() or why + ": run 'raftnow status' for details")
+
+    async def _write(self, command: bytes) -> tuple[int, int]:
+        end_ms = self._link.now_ms() + self._timeout_ms
+        while True:
+            write = await self._write_once(command, end_ms)
+            if write.state == STATE_INDETERMINATE:
+                raise Indeterminate(write.reason.removeprefix("indeterminate: "))
+            if write.code not in (0, BUSY, NO_LEADER):
+                self.last_write = write
+                return write.code, write.output
+            # With little time left, another attempt would only turn Unavailable into Indeterminate.
+            if end_ms - self._link.now_ms() < self._timeout_ms / 2:
+                raise self._unavailable(write.reason.removeprefix("rejected: "))
+            await self._wait(lambda: False, AGAIN_MS)
+
+    async def _write_once(self, command: bytes, end_ms: float) -> Command:
+        write = self._client.change(self._node, command, self._link.now_ms())
+        write.result_timeout_ms = end_ms - write.started_ms
+        try:
+            await self._wait(lambda: write.finished)
+        finally:
+            self._client.cancel(write, self._link.now_ms())
+        return write
+
+    async def _read(self, key: str | None, prefix: str, stale: bool) -> KeyValueStore:
+        reading = await self._fetch(key_range(key, prefix), STALE if stale else LINEARIZABLE)
+        return store_of(reading.mirror.snapshot())
+
+    async def _fetch(self, keys: KeyRange, level: int) -> Reading:
+        """Read `keys`, and fail over until a node has answered. Raises Unavailable."""
+        end_ms = self._link.now_ms() + self._timeout_ms
+        failed: dict[int, int] = {}  # {node: when its last read began}
+        while self._link.now_ms() < end_ms:
+            reading = await self._read_once(self._node or self._best_node(failed), keys, level)
+            if reading.state == DONE:
+                return reading
+            failed[reading.node] = reading.started_ms
+            await self._wait(lambda: False, AGAIN_MS)
+        whom = "node %d" % self._node if self._node else "the cluster"
+        if level == STALE:
+            raise self._unavailable("no answer from %s" % whom)
+        raise self._unavailable("no answer from %s, or no quorum (a stale read needs none)" % whom)
+
+    async def _read_once(self, node: int, keys: KeyRange, level: int) -> Reading:
+        now_ms = self._link.now_ms
+        reading = self._client.read(node, now_ms(), level, keys=keys)
+        try:
+            await self._wait(
+                lambda: reading.finished or now_ms() - reading.advanced_ms > PATIENCE_MS
+            )
+        finally:
+            self._client.cancel(reading, now_ms())
+        return reading
+
+    def _best_node(self, failed: dict[int, int]) -> int:
+        """Choose a reachable node that has not failed lately, and among those the leader."""
+        leader, reachable = self._link.leader(), self._reachable()
+        return min(
+            reachable or self._client.nodes,
+            key=lambda node: (failed.get(node, float("-inf")), node != leader),
+        )
+
+    def _reachable(self) -> list[int]:
+        since_ms = self._link.now_ms() - REACHABLE_MS
+        return [node for node, seen in self._client.nodes.items() if seen.last_seen_ms > since_ms]
+
+    async def _follow(self, revision: int) -> KeyValueStore:
+        follower = self._follower = self._follower or asyncio.create_task(self._keep_copy())
+        await self._wait(
+            lambda: follower.done() or self._copy_index >= 0 and self._copy.revision != revision
+        )
+        if follower.done():
+            follower.result()  # it ends only with an exception
+        return self._copy
+
+    async def _keep_copy(self) -> None:
+        """Keep `_copy` up to date. After a node's first read, it sends only the changes."""
+        while True:
+            with contextlib.suppress(Unavailable):
+                reading = await self._fetch(key_range(None), STALE)
+                # After a failover, the next node may be behind. A watcher must never go back.
+                if reading.applied_index > self._copy_index:
+                    self._copy_index = reading.applied_index
+                    self._copy.restore(reading.mirror.snapshot())
+            await self._wait(lambda: False, AGAIN_MS)
+            await self._wait(self._is_copy_behind)
+
+    def _is_copy_behind(self) -> bool:
+        reports = [self._client.nodes[node].reported for node in self._reachable()]
+        return any((report[0] if report else 0) > self._copy_index for report in reports)

@@ -1,0 +1,180 @@
+"""`raftnow.connect()` against simulated nodes, in virtual time."""
+
+import asyncio
+import csv
+import runpy
+
+import pytest
+
+import raftnow
+from raftnow.raft.message import FIRST_CLIENT_ID, RESULT, STATUS
+from raftnow.tools import connect
+from raftnow.tools.build import ROOT
+from tests.demo_cluster import DemoCluster
+
+
+@pytest.fixture
+def demo(monkeypatch):
+    """Three nodes, whose cluster.toml is in the working directory. Node 1 is the leader."""
+    with DemoCluster(nodes=3) as one:
+        monkeypatch.setattr(connect, "is_running", lambda path: False)
+        monkeypatch.chdir(one.cluster.path.parent)
+        yield one
+
+
+def run(script, **options):
+    async def connected():
+        async with raftnow.connect(**options) as cluster:
+            await script(cluster)
+
+    asyncio.run(connected())
+
+
+def frames_of(demo, kind):
+    """Return a list that collects the frames of type `kind` that nodes send from now on."""
+    frames = []
+    demo.world.add_listener(
+        lambda frame: frame[1] == kind and frames.append(demo.world.message_of(frame))
+    )
+    return frames
+
+
+def test_script_has_the_store_api_of_an_app(demo):
+    async def script(cluster):
+        await cluster.set("t/a", 21.5)
+        assert await cluster.update({"t/b": True, "u": b"\0"}, expect={"t/a": 21.5})
+        assert not await cluster.cas("t/a", 20, 22)
+        assert await cluster.items("t/") == [("t/a", 21.5), ("t/b", True)]
+        await cluster.delete("t/a")
+        assert await cluster.get("t/a", "none") == "none"
+        sums = await asyncio.gather(*(cluster.add("n") for _ in range(5)))
+        assert sorted(sums) == [1, 2, 3, 4, 5]
+        with pytest.raises(raftnow.Rejected, match="does not hold an integer"):
+            await cluster.add("u")
+        with pytest.raises(TypeError):
+            await cluster.set("t/a", [1])
+
+    run(script)
+
+
+def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
+    demo.kill(3)
+    statuses, began_ms = frames_of(demo, STATUS), demo.world.now_ms
+
+    async def script(cluster):
+        assert await cluster.get(2) == 0
+        assert demo.world.now_ms - began_ms < 500
+        await cluster.sleep(3)
+
+    run(script)
+    assert len(statuses) == 1
+
+
+def test_calls_fail_over_when_the_leader_dies(demo):
+    async def script(cluster):
+        await cluster.set("lamp", 1)
+        demo.kill(1)
+        assert await cluster.get("lamp") == 1
+        assert await cluster.add("lamp") == 2
+
+    run(script)
+
+
+def test_without_a_quorum_only_a_stale_read_succeeds(demo):
+    demo.kill(1)
+    demo.kill(2)
+    demo.sleep(1)
+
+    async def script(cluster):
+        assert await cluster.get(2, stale=True) == 0
+        with pytest.raises(raftnow.Unavailable, match="no quorum"):
+            await cluster.get(2)
+        with pytest.raises(raftnow.Unavailable, match="nothing was changed"):
+            await cluster.set(2, 1)
+
+    run(script, timeout_s=2)
+
+
+def test_write_whose_result_is_lost_is_indeterminate(demo):
+    async def script(cluster):
+        await cluster.set("lamp", 1)
+        for node in demo.nodes:
+            demo.kill(node)
+        with pytest.raises(raftnow.Indeterminate):
+            await cluster.set("lamp", 2)
+
+    run(script, timeout_s=2)
+
+
+def test_calls_use_only_the_chosen_node(demo):
+    results, statuses = frames_of(demo, RESULT), frames_of(demo, STATUS)
+
+    async def script(cluster):
+        await cluster.set(2, 34)
+        assert await cluster.get(2) == 34 and cluster.last_write.node == 3
+
+    run(script, node=3)
+    assert {one.src for one in results + statuses if one.dst >= FIRST_CLIENT_ID} == {3}
+
+
+def test_cancelled_write_is_not_sent_again(demo):
+    async def script(cluster):
+        write = asyncio.create_task(cluster.set("lamp", 1))
+        await asyncio.sleep(0)  # it waits for a session
+        write.cancel()
+        await cluster.sleep(1)
+        assert await cluster.get("lamp") is None
+
+    run(script)
+
+
+def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behind(demo):
+    async def script(cluster):
+        seen = []
+
+        async def watch():
+            async for _, value in cluster.watch("count"):
+                seen.append(value)
+
+        task = asyncio.create_task(watch())
+        await cluster.sleep(1)
+        demo.kill(3)
+        await cluster.set("count", 1)
+        await cluster.sleep(1)
+        for node in (1, 2):
+            demo.kill(node)
+        demo.revive(3)
+        await cluster.sleep(4)
+        demo.revive(2)
+        await cluster.set("count", 2)
+        await cluster.sleep(3)
+        task.cancel()
+        assert seen == [None, 1, 2]
+
+    run(script)
+
+
+def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
+    with pytest.raises(raftnow.Unavailable, match="run 'raftnow demo' or 'raftnow flash'"):
+        run(None, cluster_file=tmp_path / "cluster.toml")
+    for node in demo.nodes:
+        demo.kill(node)
+    with pytest.raises(raftnow.Unavailable, match="no node answers: do they have power"):
+        run(None, timeout_s=3)
+
+
+def test_csv_logger_example_logs_each_change(demo, capsys):
+    logger = runpy.run_path(str(ROOT / "examples" / "host" / "csv_logger.py"))
+
+    async def script(cluster):
+        await cluster.set("temp/bed", 21.5)
+        task = asyncio.create_task(logger["main"]("temp/"))
+        for changes in ({"lamp": 1}, {"temp/bed": "off, dry"}, {"temp/bed": None}):
+            await cluster.sleep(1)
+            await cluster.update(changes)
+        await cluster.sleep(1)
+        task.cancel()
+
+    run(script)
+    rows = [row[1:] for row in csv.reader(capsys.readouterr().out.splitlines())]
+    assert rows == [["key", "value"], *(["temp/bed", text] for text in ("21.5", "off, dry", ""))]

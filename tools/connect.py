@@ -1,0 +1,51 @@
+"""`raftnow.connect()`: finds a cluster, and connects a script on the host to its store."""
+
+import contextlib
+import os
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from raftnow.firmware.errors import Unavailable
+from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
+from raftnow.host_ui.client.connection import Connection
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
+
+
+def nearest_cluster_file() -> Path:
+    """Return cluster.toml in the current folder or its nearest ancestor. It may not exist."""
+    here = Path.cwd()
+    return next((f / PATH for f in (here, *here.parents) if (f / PATH).exists()), PATH)
+
+
+def default_cluster_file() -> Path:
+    """Return the running demo's file, so that experiments spare real boards, or the nearest one."""
+    return CLUSTER_FILE if is_running(CLUSTER_FILE) else nearest_cluster_file()
+
+
+@contextlib.asynccontextmanager
+async def connect(
+    cluster_file: str | os.PathLike | None = None, *, timeout_s: float = 10, node: int | None = None
+) -> AsyncIterator[Connection]:
+    """Connect to the store of a cluster. This exists only on a host.
+
+        async with raftnow.connect() as cluster:
+            await cluster.set("lamp", True)
+
+    Args:
+        cluster_file: The cluster file. By default that of the running demo, otherwise cluster.toml
+            in the current folder or its nearest ancestor.
+        timeout_s: How long connecting, and then each call, waits for the cluster.
+        node: The id of the only node to use. By default calls go to the leader, and fail over.
+
+    Raises:
+        Unavailable: There is no cluster file, or no node answers. The message says what to check.
+    """
+    try:
+        link = Link.to(ClusterConfig.load(Path(cluster_file or default_cluster_file())))
+    except UserError as error:
+        raise Unavailable(str(error)) from None
+    with contextlib.closing(Connection(link, timeout_s, node)) as connection:
+        await connection.open()
+        yield connection
