@@ -33,7 +33,7 @@ SHOWN = 10  # 'restore' lists at most this many changes
 
 Key = Annotated[str, typer.Argument(help="The name or number of the key.")]
 Value = Annotated[
-    str, typer.Argument(help="An integer or a string, of the same type as the current value.")
+    str, typer.Argument(help="A number, true, false or a string. It must suit the key's type.")
 ]
 Delta = Annotated[str, typer.Argument(help="An integer, which may be negative.")]
 NUMBERS = {"ignore_unknown_options": True}  # so that -4 is parsed as a value, not as an option
