@@ -246,16 +246,22 @@ class Sessions:
 
     def snapshot(self) -> bytes:
         """Serialize the cluster metadata and the session table."""
-        parts = []
+        data = bytearray()
+        self.append_snapshot(data)
+        return bytes(data)
+
+    def append_snapshot(self, data: bytearray) -> None:
+        """Append the result of `snapshot` to `data`, without allocating a block of that size."""
+        data.extend(metadata_entry(self.metadata))
         for session in self._open:
             count = len(session.results) // _RESULT
             head = pack(
                 _RECORD_FORMAT, session.id, session.client, session.oldest, session.used, count
             )
-            parts.append(head + session.results)
-        return metadata_entry(self.metadata) + b"".join(parts)
+            data.extend(head)
+            data.extend(session.results)
 
-    def restore(self, data: bytes, state: "Buffer") -> None:
+    def restore(self, data: "Buffer", state: "Buffer") -> None:
         """Replace the session table, the cluster metadata and the state machine's state.
 
         Args:
