@@ -30,7 +30,8 @@ INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "lightsleep", "sleep", "bootloader")
 
-_ADVICE = {BLOCKED: "use await asyncio.sleep", MEMORY_EXCEEDED: "it may use 40 KB"}
+APP_KB = 10  # `make ram` checks that a busy node with a full store has this much left
+_ADVICE = {BLOCKED: "use await asyncio.sleep", MEMORY_EXCEEDED: "it may use %d KB" % APP_KB}
 # These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
 _OUTAGES = (Unavailable, Indeterminate, LockLost)
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure

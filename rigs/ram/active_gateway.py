@@ -6,6 +6,8 @@ import gc
 import json
 import sys
 
+from stub_broker import SETTINGS, stub_connection
+
 from raftnow.firmware.radio.neighbours import Neighbours
 from raftnow.firmware.replica import Replica
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
@@ -25,22 +27,6 @@ def used():
     return gc.mem_alloc()
 
 
-class StubBroker:
-    """Accepts the connection, and answers each ping."""
-
-    def __init__(self):
-        self._said = b"\x20\3\0\0\0"
-
-    def write(self, data):
-        if data[-2:] == b"\xc0\0":
-            self._said += b"\xd0\0"
-        return len(data)
-
-    def read(self):
-        said, self._said = self._said, b""
-        return said
-
-
 now_ms = 0
 store = KeyValueStore()
 members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, _NODES + 1)])
@@ -52,12 +38,10 @@ for n in range(_KEYS):
 before = used()
 from raftnow.firmware.gateway import gateway  # noqa: E402
 
-settings = gateway.GatewaySettings({"wifi": "Home", "broker": "10.0.0.5"}, "demo")
+settings = gateway.GatewaySettings(SETTINGS, "demo")
 part = gateway.Gateway(replica, None, neighbours, settings, None)
 each = used() - before
-from raftnow.firmware.gateway.entities import BrokerConnection  # noqa: E402
-
-connection = BrokerConnection(replica, settings, StubBroker(), gateway.GatewayWriter(replica))
+connection = stub_connection(replica)
 for _ in range(_TURNS):
     now_ms += 10
     connection.poll(now_ms)

@@ -26,5 +26,7 @@ SLEEP = 0x42029D3A  # mp_hal_delay_ms
 WAIT = 0x40391572  # ulTaskGenericNotifyTake
 RANDOM = 0x40389DE4  # esp_random
 HASH_START, HASH_UPDATE, HASH_FINISH = 0x420D52E6, 0x420D5314, 0x420D543A  # of mbedtls_sha256
+LARGEST_FREE_BLOCK = 0x420082FE  # heap_caps_get_largest_free_block
+MALLOC, FREE = 0x4039492C, 0x40394934
 CIPHER_START = 0x420D3FF0  # prepares AES
 CIPHER_BLOCKS, CIPHER_CHAIN = 0x420D40F6, 0x420D416A  # esp_aes_crypt_ecb, esp_aes_crypt_cbc

@@ -35,6 +35,7 @@ _STACK, _STACK_SIZE = 0x10010000, 0x4000
 _STACK_RESERVE = 0x400  # for MicroPython's own functions
 _PATH = 0x10010000
 _HEAP = 0x10011000
+_SECOND_AREA = 0x10200000
 _RETURN = 0x40080000  # Functions that we call return to this address.
 _PERIPHERALS = 0x60000000  # This is ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
@@ -102,6 +103,23 @@ class OfficialInterpreter:
         if not self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s):
             raise ProgramError(self.output())
         return self.output()
+
+    def offer_second_area(self, size: int) -> None:
+        """Let MicroPython grow its heap by one area of at most `size` bytes, as ESP-IDF would.
+
+        It does so when an allocation fails after a garbage collection, and returns an empty area.
+        """
+        left = size
+
+        def lend(is_lent: bool) -> int:
+            nonlocal left
+            left = 0 if is_lent else size
+            return _SECOND_AREA
+
+        self._map(_SECOND_AREA, size)
+        self._replace(functions.LARGEST_FREE_BLOCK, "I>I", lambda capabilities: left)
+        self._replace(functions.MALLOC, "I>I", lambda wanted: lend(True))
+        self._replace(functions.FREE, "I>I", lambda address: lend(False))
 
     def put(self, at: int, data: bytes | bytearray) -> None:
         """Write data outside the heap, at an address from 0x20000000 to 0x3BFFFFFF. Scripts read it

@@ -1,6 +1,8 @@
 """Replay a trace (trace.py) to the real firmware with fake hardware, on the official image.
 
-It measures the heap before and after every loop iteration, and prints lines of JSON.
+It prints lines of JSON. If the trace gives `fakes_bytes`, the fakes are padded to that size, and
+the firmware lives in the rest of the heap, with its own policy for garbage collection. Otherwise
+the heap is measured before and after every loop iteration.
 """
 
 import asyncio  # noqa: F401  before the fake `time`
@@ -14,6 +16,7 @@ from binascii import unhexlify
 
 import uctypes
 from memory_flash import SECTOR, MemoryFlash  # of tools/sim
+from stub_broker import stub_connection
 
 MEMORY_AT = 0x20000000  # memory outside the heap: for journal, file system and trace
 SECTORS = 64  # flash sectors, for the journal and again for the file system
@@ -21,6 +24,8 @@ _FRAME = 250
 _WAITING = 40  # at most this many frames arrive between two iterations
 _SPINS = 200
 _READY = 8  # sectors that should be erased before they are needed
+_BLOCK = 16  # bytes: the unit of MicroPython's heap
+_SAMPLE_STEPS = 50  # between two measurements of a life's heap, each of which scans it
 
 
 class _Fake:
@@ -156,7 +161,7 @@ def _next_draw(n):
 def put_fakes():
     """Put the fakes into sys.modules, where the firmware finds them."""
     journal = partition(0)
-    for name in ("readblocks", "writeblocks", "ioctl"):
+    for name in () if fakes_bytes else ("readblocks", "writeblocks", "ioctl"):
         setattr(journal, name, _apart(getattr(journal, name)))
     found = [journal]
     wlan = _Fake(PM_NONE=0, active=_nothing, disconnect=_nothing, isconnected=_nothing)
@@ -185,7 +190,7 @@ def put_fakes():
         "time": _Fake(time, ticks_ms=lambda: chip.ticks_ms, sleep_ms=lambda ms: None),
         "os": _Fake(os, urandom=_apart(lambda n: unhexlify(chip.draws.pop(0)))),
         # A collection within an iteration would hide that iteration's garbage.
-        "gc": _Fake(gc, collect=lambda: None),
+        "gc": gc if fakes_bytes else _Fake(gc, collect=lambda: None),
     }
     sys.modules.update(fakes)
 
@@ -221,6 +226,19 @@ def weigh_modules():
         return module
 
     builtins.__import__ = weighed
+
+
+def largest_block():
+    """Return the size of the largest bytearray that can be allocated."""
+    low, high = 0, gc.mem_free() + _BLOCK
+    while high - low > _BLOCK:
+        middle = (low + high) // 2
+        try:
+            bytearray(middle)
+            low = middle
+        except MemoryError:
+            high = middle
+    return low
 
 
 def tell(**what):
@@ -265,6 +283,44 @@ def replay_step(node, wait_ms=0):
             return
 
 
+def live_step(node, wait_ms=0):
+    """Replace Node.step, like `replay_step`, but leave garbage collection to the firmware."""
+    driver, raft = node.driver, node.driver.raft
+    while True:
+        line = trace.next()
+        if line is None:
+            tell(state=[raft.term, raft.commit_index, raft.applied_index])
+            raise KeyboardInterrupt
+        take(line)
+        if line.get("phase") == "life" and life.has_gateway:
+            driver.replica.name_of = lambda node_id: ""  # asking for it would leave the trace
+            life.connection = stub_connection(driver.replica)
+        elif line.get("phase") == "burst":
+            tell(free=min(life.free, free_heap()), largest_block=largest_block())
+        if "command" not in line:
+            break
+        driver.replica.propose(unhexlify(line["command"]), _nothing)
+    sent, line = line["sent"], None
+    step(node, 0)
+    if chip.draws or chip.count or chip.sent != sent:
+        if raft.outbox.dropped:
+            raise MemoryError("the outbox had to drop a message")
+        raise ValueError("this node behaves differently from the simulator")
+    _rest(driver.journal.storage)
+    if life.connection is not None:
+        life.connection.poll(driver.replica.now_ms())
+    if driver.sleep_ms():
+        node._wait(1)
+    life.steps += 1
+    if life.steps % _SAMPLE_STEPS == 0:
+        life.free = min(life.free, free_heap())
+
+
+def free_heap():
+    gc.collect()
+    return gc.mem_free()
+
+
 def _rest(storage):
     """Erase flash sectors in advance. The simulator did that in idle steps, which are not in the
     trace.
@@ -302,13 +358,18 @@ def end(node):
 trace = TraceReader()
 first = trace.next()
 mac = unhexlify(first["mac"])
+fakes_bytes = first.get("fakes_bytes")
+life = _Fake(has_gateway=first.get("has_gateway"), connection=None, steps=0, free=1 << 29)
 put_files(first["files"])
 put_fakes()
 take(trace.next())
 first = None
 gc.collect()
 tell(fakes=gc.mem_alloc())
-weigh_modules()
+if fakes_bytes:
+    padding = bytearray(fakes_bytes - gc.mem_alloc())
+else:
+    weigh_modules()
 
 from raftnow.firmware import node  # noqa: E402
 from raftnow.firmware.health import supervisor  # noqa: E402
@@ -318,5 +379,5 @@ espnow.random_below = _next_draw  # firmware.start imports it from there
 from raftnow.firmware import start  # noqa: E402
 
 step = node.MainLoop.step
-node.MainLoop.step = replay_step
+node.MainLoop.step = live_step if fakes_bytes else replay_step
 supervisor.run(lambda: start.start(None))

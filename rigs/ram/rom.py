@@ -1,6 +1,7 @@
 """Replacements, by address, for the ESP32-C3 ROM functions that MicroPython uses."""
 
 import ctypes
+import math
 import operator
 
 SPEED = 0x40000584  # returns the processor's speed in MHz
@@ -31,6 +32,11 @@ def _divide(one, other):
     return abs(one) // abs(other) * (1 if (one < 0) == (other < 0) else -1)
 
 
+def _compare(one, other):
+    """Compare two floats that are not NaN."""
+    return (one > other) - (one < other)
+
+
 def _swap_bytes(value):
     return int.from_bytes(value.to_bytes(4, "little"), "big")
 
@@ -47,16 +53,32 @@ def _zeros_behind(value):
 # characters, function). The ROM has more floating-point helpers; a script that needs one stops with
 # an error.
 ARITHMETIC = {
+    0x40000770: ("ff>f", operator.add),  # __addsf3
+    0x4000077C: ("QI>Q", operator.lshift),  # __ashldi3
     0x40000788: ("I>I", _swap_bytes),  # __bswapsi2
     0x4000079C: ("I>I", _zeros_before),  # __clzsi2
     0x400007A8: ("I>I", _zeros_behind),  # __ctzsi2
     0x400007B4: ("qq>q", _divide),  # __divdi3
+    0x400007BC: ("ff>f", operator.truediv),  # __divsf3
     0x400007C8: ("ff>I", operator.ne),  # __eqsf2
     0x400007CC: ("f>d", float),  # __extendsfdf2
+    0x400007E4: ("f>I", int),  # __fixsfsi
+    0x400007F0: ("f>I", int),  # __fixunssfsi
+    0x40000800: ("i>f", float),  # __floatsisf
+    0x40000810: ("I>f", float),  # __floatunsisf
+    0x4000081C: ("ff>I", _compare),  # __gesf2
+    0x40000824: ("ff>I", _compare),  # __gtsf2
+    0x4000082C: ("ff>I", _compare),  # __lesf2
+    0x40000830: ("QI>Q", operator.rshift),  # __lshrdi3
+    0x40000838: ("ff>I", _compare),  # __ltsf2
+    0x40000854: ("ff>f", operator.mul),  # __mulsf3
+    0x4000087C: ("ff>I", operator.ne),  # __nesf2
     0x40000888: ("I>I", int.bit_count),  # __popcountsi2
+    0x40000898: ("ff>f", operator.sub),  # __subsf3
     0x400008A4: ("d>f", float),  # __truncdfsf2
     0x400008AC: ("QQ>Q", operator.floordiv),  # __udivdi3
     0x400008BC: ("QQ>Q", operator.mod),  # __umoddi3
+    0x400008C8: ("ff>I", lambda one, other: math.isnan(one) or math.isnan(other)),  # __unordsf2
 }
 
 # {format character of a result: its C type}
