@@ -157,7 +157,7 @@ def bench(
         list[str] | None, typer.Option(help="Only this benchmark. Repeat it for more.")
     ] = None,
     minutes: Annotated[
-        float, typer.Option(min=0.1, help="Simulated minutes of 'full_store' and 'layouts'.")
+        float, typer.Option(min=0.1, help="Simulated minutes of each long run.")
     ] = 60,
 ):
     """Measure latency, load, airtime and recovery in the simulator, and check the goals.

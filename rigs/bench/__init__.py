@@ -1,6 +1,7 @@
 """Benchmarks of the protocol in the simulator: `make bench`, docs/benchmarks.md.
 
 chip.py, benchmarks.py, layouts.py   the measurements
+relay.py                             those of relaying
 cluster.py, viewer.py                the simulated cluster that they use, and a host that watches it
 goals.py, report.py                  compare the results with our goals, and print them
 """

@@ -62,9 +62,13 @@ class BenchCluster:
         self.last_us = {}  # node id -> when it last passed a frame to the radio
         world.add_listener(self._on_overheard)
         self.lengths = {}  # frame type -> longest length seen
+        self._power_up()
+
+    def _power_up(self):
+        world = self.world
         self.wait(world.leader)
         self.first_leader_ms = world.now_ms  # all nodes are switched on at 0
-        self.wait(lambda: len(self._members()) == nodes)
+        self.wait(lambda: len(self._members()) == len(world.nodes))
         self.settled()
 
     def _place_nodes(self, nodes):
@@ -142,8 +146,7 @@ class BenchCluster:
         """Fill the store with keys of ten letters and integer values. Return how many fit."""
         keys = 0
         while keys < _KEYS_MAX:
-            asked = self.world.propose(self.followers()[0], set_command(_KEY % keys, 1 << 20))
-            self.wait(lambda asked=asked: asked.took_ms is not None)
+            asked = self.try_write(self.followers()[0], set_command(_KEY % keys, 1 << 20))
             if asked.code == FULL:
                 break
             keys += asked.code == COMMITTED
@@ -178,12 +181,15 @@ class BenchCluster:
         """Propose `command` (by default any write) at a node until it is committed, and return the
         Proposal.
         """
-        while True:
-            asked = self._propose(node_id, command)
-            self.wait(lambda asked=asked: asked.took_ms is not None)
-            if asked.code == COMMITTED:
-                return asked
+        while (asked := self.try_write(node_id, command)).code != COMMITTED:
             self.wait(self.world.leader)
+        return asked
+
+    def try_write(self, node_id: int, command: bytes | None = None):
+        """Propose `command` at a node once, and return the Proposal when the call has returned."""
+        asked = self._propose(node_id, command)
+        self.wait(lambda: asked.took_ms is not None)
+        return asked
 
     def flood(self, rate, seconds):
         """Propose `rate` writes per second, round-robin over the nodes, without waiting for

@@ -4,6 +4,8 @@ import json
 import pathlib
 from typing import NamedTuple
 
+from rigs.bench.relay import IN_RANGE, WEAK_LINK
+
 
 class Goal(NamedTuple):
     """A limit for `column` in all rows of `benchmark` that have the values `where`, or in its
@@ -23,6 +25,7 @@ class Goal(NamedTuple):
 
 _FIVE, _FIFTEEN, _LOSSY = {"nodes": 5}, {"nodes": 15}, {"loss": 0.05}
 _QUIET_FIVE, _QUIET_FIFTEEN = _FIVE | {"loss": 0.0}, _FIFTEEN | {"loss": 0.0}
+_IN_RANGE, _WEAK_LINK = {"topology": IN_RANGE}, {"topology": WEAK_LINK}
 GOALS = (
     Goal("write at the leader, 5 nodes, ms", "latency", _FIVE, "leader_median", 50, "120"),
     Goal("write at a follower, 5 nodes, ms", "latency", _FIVE, "follower_median", 60, "121"),
@@ -43,6 +46,11 @@ GOALS = (
     Goal("a leader after jamming, ms", "jam", {}, "leader_most", 600),
     Goal("leader changes per hour, 10 % loss", "layouts", {"loss": 0.1}, "changes_an_hour", 1),
     Goal("leader changes per hour, 60 % loss", "layouts", {"loss": 0.6}, "changes_an_hour", 6),
+    Goal("relaying: power-ups with an unserved node", "relaying", None, "unserved", 0),
+    Goal("relaying: write through one relay node / direct", "relaying", None, "slowdown", 2),
+    Goal("relaying: service after a relay node dies, ms", "relaying", None, "recovery_ms", 1000),
+    Goal("relaying: added elections, all in range", "relay_elections", _IN_RANGE, "added", 0),
+    Goal("relaying: added elections, one weak link", "relay_elections", _WEAK_LINK, "added", 0),
 )
 
 

@@ -7,7 +7,7 @@ import pathlib
 from rich.console import Console
 from rich.table import Table
 
-from rigs.bench import benchmarks, chip, layouts
+from rigs.bench import benchmarks, chip, layouts, relay
 from rigs.bench.goals import check_goals
 from rigs.docs import tables
 
@@ -26,6 +26,8 @@ BENCHMARKS = {
         benchmarks.jam,
         benchmarks.catch_up,
         layouts.layouts,
+        relay.relaying,
+        relay.relay_elections,
     )
 }
 FOLDER = pathlib.Path("build/bench")

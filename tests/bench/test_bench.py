@@ -13,7 +13,7 @@ from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
-from rigs.bench import benchmarks, chip, layouts, report
+from rigs.bench import benchmarks, chip, layouts, relay, report
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.goals import check_goals
 from tests.portable.testbed import Testbed
@@ -150,6 +150,32 @@ def test_a_node_gets_each_chunk_of_a_snapshot_once():
 def test_leader_is_stable_in_fully_connected_topologies():
     near, *_, lossy = layouts.layouts(minutes=0.2)["rows"]
     assert near["changes_an_hour"] == 0 < near["acks_a_second"] and lossy["layout"].startswith("60")
+
+
+@pytest.mark.slow
+def test_only_relaying_serves_five_in_a_row_and_a_dead_relay_node_is_replaced():
+    result = relay.relaying(2, ("5 in a row", "5, two to each side"))
+    row, dense = result["rows"]
+    assert result["unserved"] == row["unrelayed"] == 0
+    assert 0 < row["one_relay"] and 0 < row["direct"]
+    assert result["recovery_ms"] == dense["relay_dies"] > dense["one_relay"]
+
+
+@pytest.mark.slow
+def test_elections_are_counted_only_after_the_power_up(monkeypatch):
+    def elections():
+        (row,) = relay.relay_elections(0.05, 1, (relay.IN_RANGE,))["rows"]
+        return row["off"], row["on"], row["on_an_hour"]
+
+    assert elections() == (0, 0, 0)
+    run = World.run
+
+    def kill_leader_and_run(world, ms):
+        world.crash(world.leader())
+        run(world, ms)
+
+    monkeypatch.setattr(World, "run", kill_leader_and_run)
+    assert elections() == (1, 1, 1200)
 
 
 def test_benchmark_prints_a_table_and_writes_a_json_file(tmp_path, monkeypatch):

@@ -1,0 +1,171 @@
+"""The benchmarks of relaying (docs/range.md), with distances, hidden nodes and collisions."""
+
+from statistics import median
+from typing import NamedTuple
+
+from raftnow.raft.message import COMMITTED
+from rigs.bench.cluster import BenchCluster
+
+_START_MS = 5000  # from power-up until all nodes must be served
+_WRITES = 3  # timed, from each follower in each start
+_LOSS = 0.1
+_WEAK_LOSS = 0.5
+
+
+class Topology(NamedTuple):
+    """Nodes in a row. A frame reaches 288 m, and carrier sense 117 m.
+
+    Attributes:
+        has_spare: Whether a far node is in range of more than one possible relay node.
+        has_weak_link: Whether the link between the first leader and one follower is lossy.
+    """
+
+    nodes: int
+    apart_m: float
+    has_spare: bool = False
+    has_weak_link: bool = False
+
+
+IN_RANGE, WEAK_LINK = "5, all in range", "8, one link loses 50 %"  # these need no relay node
+TOPOLOGIES = {
+    IN_RANGE: Topology(5, 2),
+    "3 in a row": Topology(3, 200),
+    "5, two to each side": Topology(5, 110, has_spare=True),
+    "5, the ends miss each other": Topology(5, 90, has_spare=True),
+    "5 in a row": Topology(5, 200),
+    WEAK_LINK: Topology(8, 2, has_spare=True, has_weak_link=True),
+}
+
+
+class Row(BenchCluster):
+    """A cluster in the given `topology`, five seconds after power-up. It may have no leader."""
+
+    def __init__(self, topology: Topology, seed: int, relay: bool, loss: float = 0.0):
+        self._topology = topology
+        super().__init__(topology.nodes, loss, seed, relay=relay)
+
+    def _place_nodes(self, nodes):
+        for node_id in self.world.nodes:
+            self.world.place(node_id, node_id * self._topology.apart_m, 0)
+
+    def _power_up(self):
+        world = self.world
+        if self._topology.has_weak_link:
+            self.wait(world.leader)
+            weak = world.random.choice(self.followers())
+            ends = world.nodes[self.leader()].mac, world.nodes[weak].mac
+            world.air.set_loss(_WEAK_LOSS, *ends)
+            world.air.set_loss(_WEAK_LOSS, *reversed(ends))
+        world.run_until(_START_MS)
+
+    def serves_all(self) -> bool:
+        """Return True if one write from each node commits."""
+        return all(self.try_write(node_id).code == COMMITTED for node_id in self.world.nodes)
+
+    def relays_between(self, node_id: int) -> int:
+        """Return the number of relay nodes between a node and the leader."""
+        relays, count = self.world.relays(), 0
+        while node_id in relays:
+            node_id = relays.pop(node_id)
+            count += 1
+        return count
+
+    def time_writes(self, times_ms: list[list[float]]) -> None:
+        """Write from all followers, and add each time to `times_ms[relay nodes on its way]`."""
+        for node_id in self.followers() * _WRITES:
+            self.world.run(100 + self.world.random.randrange(100))
+            times_ms[self.relays_between(node_id)].append(self.try_write(node_id).took_ms)
+
+    def kill_relay(self) -> float:
+        """Cut a relay node's power. Return the ms until each node that it served has written."""
+        relays = self.world.relays()
+        dead = min(relays.values())
+        self.world.crash(dead)
+        died_ms = self.world.now_ms
+        for far, via in relays.items():
+            if via == dead:
+                self.write(far)
+        return self.world.now_ms - died_ms
+
+
+def relaying(starts=20, topologies=tuple(TOPOLOGIES)):
+    """Service for nodes out of the leader's range. The nodes stand in a row.
+
+    `served` is the number of power-ups after which, five seconds later, a write from each node
+    commits; `unrelayed` is the same with `relay = false`. The other columns are from the `relayed`
+    power-ups, in which some node needed a relay node. They are medians in ms: a write from a
+    `direct` follower, through `one_relay` node and through `two_relays`, and the time from the
+    death of a relay node until its far nodes have written again, where there is another.
+    """
+    rows = [_measure(name, range(1, starts + 1)) for name in topologies]
+    relayed = [row for row in rows if row["relayed"]]
+    return {
+        "unserved": max(starts - row["served"] for row in rows),
+        "slowdown": max(round(row["one_relay"] / row["direct"], 2) for row in relayed),
+        "recovery_ms": max(row["relay_dies"] for row in relayed if row["relay_dies"]),
+        "rows": rows,
+    }
+
+
+def _measure(name: str, seeds: range) -> dict:
+    topology = TOPOLOGIES[name]
+    served = relayed = 0
+    writes_ms, recoveries_ms = [[] for _ in range(topology.nodes)], []
+    for seed in seeds:
+        cluster = Row(topology, seed, relay=True)
+        if not cluster.serves_all():
+            continue
+        served += 1
+        if cluster.world.relays():
+            relayed += 1
+            cluster.time_writes(writes_ms)
+        if cluster.world.relays() and topology.has_spare:
+            recoveries_ms.append(cluster.kill_relay())
+    return {
+        "topology": name,
+        "starts": len(seeds),
+        "unrelayed": sum(Row(topology, seed, relay=False).serves_all() for seed in seeds),
+        "served": served,
+        "relayed": relayed,
+        "direct": _median(writes_ms[0]),
+        "one_relay": _median(writes_ms[1]),
+        "two_relays": _median(writes_ms[2]),
+        "relay_dies": _median(recoveries_ms),
+    }
+
+
+def _median(times_ms: list[float]) -> int | str:
+    return round(median(times_ms)) if times_ms else ""
+
+
+def relay_elections(minutes=60, starts=10, topologies=tuple(TOPOLOGIES)):
+    """Elections of an idle cluster at 10 % loss, with relaying `off` and `on`.
+
+    The `minutes` are divided among ten power-ups, because the position of the first leader matters.
+    The first five seconds of each do not count.
+    """
+    rows = []
+    for name in topologies:
+        off, on = (_elections(TOPOLOGIES[name], relay, minutes, starts) for relay in (False, True))
+        rows.append(
+            {
+                "topology": name,
+                "minutes": minutes,
+                "off": off,
+                "on": on,
+                "added": on - off,
+                "off_an_hour": round(60 * off / minutes, 1),
+                "on_an_hour": round(60 * on / minutes, 1),
+            }
+        )
+    return {"rows": rows}
+
+
+def _elections(topology: Topology, relay: bool, minutes: float, starts: int) -> int:
+    count = 0
+    for seed in range(1, starts + 1):
+        world = Row(topology, seed, relay, _LOSS).world
+        before = len(world.checks.leaders)
+        world.run(60_000 * minutes / starts)
+        count += len(world.checks.leaders) - before
+    return count
