@@ -13,6 +13,11 @@ if TYPE_CHECKING:
     from raftnow.firmware.leases import Leases, LockClaim
 
 
+def default_ttl_ms(settings) -> int:
+    """Return the TTL that lets a holder outlast an election, given the raft.settings.Settings."""
+    return MARGIN_MS + settings.quorum_ms
+
+
 class Lock:
     """A cluster-wide lock, from `Cluster.lock`. One task at a time may use this object.
 
@@ -26,7 +31,7 @@ class Lock:
         if type(name) is not str:
             raise TypeError("the name of a lock must be a string, not %s" % type(name).__name__)
         if ttl is None:
-            ttl = (MARGIN_MS + leases.replica.raft.settings.quorum_ms) / 1000
+            ttl = default_ttl_ms(leases.replica.raft.settings) / 1000
         elif type(ttl) is not int and type(ttl) is not float:
             raise TypeError("ttl must be a number of seconds, not %s" % type(ttl).__name__)
         elif not 1 <= ttl <= 3600:

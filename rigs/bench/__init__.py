@@ -1,7 +1,7 @@
 """Benchmarks of the protocol in the simulator: `make bench`, docs/benchmarks.md.
 
 chip.py, benchmarks.py, layouts.py   the measurements
-relay.py                             those of relaying
+relay.py, locks.py                   those of relaying and of locks
 cluster.py, viewer.py                the simulated cluster that they use, and a host that watches it
 goals.py, report.py                  compare the results with our goals, and print them
 """

@@ -51,6 +51,17 @@ GOALS = (
     Goal("relaying: service after a relay node dies, ms", "relaying", None, "recovery_ms", 1000),
     Goal("relaying: added elections, all in range", "relay_elections", _IN_RANGE, "added", 0),
     Goal("relaying: added elections, one weak link", "relay_elections", _WEAK_LINK, "added", 0),
+    Goal("lock: next holder, ms beyond the TTL", "lock_failover", None, "beyond_ttl_ms", 500),
+    # etcd 3.4 takes 1.5 s on loopback, with that TTL and our election timeouts.
+    Goal(
+        "lock: leader dies with it, TTL 1 s, no loss, ms",
+        "lock_failover",
+        None,
+        "short_ttl_ms",
+        1500,
+    ),
+    Goal("lock: lost in deaths of the leader", "lock_retention", {}, "lost_in_deaths", 0),
+    Goal("lock: lost without a node failure", "lock_retention", {}, "lost_idle", 0),
 )
 
 

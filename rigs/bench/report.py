@@ -7,7 +7,7 @@ import pathlib
 from rich.console import Console
 from rich.table import Table
 
-from rigs.bench import benchmarks, chip, layouts, relay
+from rigs.bench import benchmarks, chip, layouts, locks, relay
 from rigs.bench.goals import check_goals
 from rigs.docs import tables
 
@@ -28,6 +28,8 @@ BENCHMARKS = {
         layouts.layouts,
         relay.relaying,
         relay.relay_elections,
+        locks.lock_failover,
+        locks.lock_retention,
     )
 }
 FOLDER = pathlib.Path("build/bench")

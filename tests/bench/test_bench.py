@@ -13,7 +13,7 @@ from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
-from rigs.bench import benchmarks, chip, layouts, relay, report
+from rigs.bench import benchmarks, chip, layouts, locks, relay, report
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.goals import check_goals
 from tests.portable.testbed import Testbed
@@ -176,6 +176,23 @@ def test_elections_are_counted_only_after_the_power_up(monkeypatch):
 
     monkeypatch.setattr(World, "run", kill_leader_and_run)
     assert elections() == (1, 1, 1200)
+
+
+@pytest.mark.slow
+def test_next_holder_enters_after_about_one_ttl_and_later_if_the_holder_led():
+    for row in locks.lock_failover(1, losses=(0.0,))["rows"]:
+        assert row["ttl_ms"] - 500 < row["follower"] < row["leader"] < row["ttl_ms"] + 1000
+
+
+@pytest.mark.slow
+def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
+    (row,) = locks.lock_retention(0.05, 2, losses=(0.0,))["rows"]
+    assert row["lost_idle"] == row["lost_in_deaths"] == 0
+    cluster = locks.Contest(3, 0.0)
+    cluster.wait(cluster.holder)
+    cluster.world.lose(1)
+    cluster.world.run(cluster.ttl_ms)
+    assert cluster.losses() == 1
 
 
 def test_benchmark_prints_a_table_and_writes_a_json_file(tmp_path, monkeypatch):

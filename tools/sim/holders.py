@@ -13,8 +13,6 @@ from raftnow.firmware.store.kvstore import delete_command, set_command, while_he
 MUTUAL_EXCLUSION = "mutual exclusion"  # the name of the property
 KEY = LOCK + b"pump"
 TTLS_MS = (1000, 2000)
-_HOLD_MEAN_S = 4
-_WRITE_SHARE = 0.03  # of a holder's polls
 _GRACE_US = 1000 * (CHECK_MS + MARGIN_MS)
 
 
@@ -26,10 +24,14 @@ class Holder:
         keeps_running: Set it to False to end the app.
     """
 
-    def __init__(self, world, node) -> None:
+    hold_mean_s = 4.0
+    write_share = 0.03  # of its polls while it is inside
+
+    def __init__(self, world, node, ttls_ms: tuple[int, ...] = TTLS_MS) -> None:
         self.keeps_running = True
         self._world = world
         self.node = node
+        self._ttls_ms = ttls_ms
         self._random = Random("%d/holder %d" % (world.seed, node.id))
         self._claim: LockClaim | None = None
         self._boot = 0  # in which `_claim` was made
@@ -71,21 +73,22 @@ class Holder:
         if not self.keeps_running:
             leases.release_all()
         elif claim is None or self._boot != self.node.boots:
-            self._claim = leases.claim(KEY, self._random.choice(TTLS_MS))
+            self._claim = leases.claim(KEY, self._random.choice(self._ttls_ms))
             self._boot, self._is_lost = self.node.boots, False
         elif not claim.token and not claim.is_full:
             if leases.enter(claim):
                 self._check_entry()
                 self._valid_us = now_us
-                self._leave_us = now_us + int(1e6 * self._random.expovariate(1 / _HOLD_MEAN_S))
+                self._leave_us = now_us + int(1e6 * self._random.expovariate(1 / self.hold_mean_s))
         elif claim.is_full or now_us >= self._leave_us:
             leases.release(claim)
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):
+            self._world.checks.counts["locks lost"] += not self._is_lost
             self._is_lost, self._leave_us = True, self._valid_us + _GRACE_US
         else:
             self._valid_us = now_us
-            if self._random.random() < _WRITE_SHARE:
+            if self._random.random() < self.write_share:
                 self._write(leases, claim)
 
     def _write(self, leases, claim: LockClaim) -> None:

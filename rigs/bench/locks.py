@@ -1,0 +1,103 @@
+"""The benchmarks of locks (docs/locks.md). All nodes compete for one lock, and keep it."""
+
+from statistics import median
+
+from raftnow.firmware.lock import default_ttl_ms
+from raftnow.tools.sim.holders import Holder
+from rigs.bench.cluster import BenchCluster
+
+_LOSSES = (0.0, 0.05, 0.2)
+_SHORT_TTL_MS = 1000
+_ROLES = ("follower", "leader")
+
+
+class _Keeper(Holder):
+    """An app that stays inside the lock until it loses it, and writes nothing."""
+
+    hold_mean_s = 1e9
+    write_share = 0.0
+
+
+class Contest(BenchCluster):
+    """A cluster whose nodes compete for a lock with `ttl_ms`, or with the default TTL."""
+
+    def __init__(self, nodes: int, loss: float, ttl_ms: int | None = None):
+        super().__init__(nodes, loss)
+        world = self.world
+        self.ttl_ms = ttl_ms or default_ttl_ms(world.nodes[1].raft.settings)
+        for node in world.nodes.values():
+            world.holders.append(_Keeper(world, node, (self.ttl_ms,)))
+
+    def holder(self) -> int | None:
+        """Return the id of the node that is inside the lock, or None."""
+        return next((each.node.id for each in self.world.holders if each.token), None)
+
+    def losses(self) -> int:
+        """Return how often a running holder has lost the lock."""
+        return self.world.checks.counts["locks lost"]
+
+    def arrange(self, holder_leads: bool) -> None:
+        """Run to a random moment at which the holder is the leader, or is not."""
+        world = self.world
+        while True:
+            world.run(500 + world.random.randrange(500))
+            self.settled()
+            holder, leader = self.holder(), self.leader()
+            if holder is None:
+                continue
+            if (holder == leader) == holder_leads:
+                return
+            world.transfer(holder if holder_leads else world.random.choice(self.followers()))
+
+    def kill_holder(self, holder_leads: bool) -> float:
+        """Cut the holder's power, and return the ms until another node has entered."""
+        self.arrange(holder_leads)
+        dead, died_ms = self.holder(), self.world.now_ms
+        self.world.crash(dead)
+        self.wait(self.holder)
+        self.world.restart(dead)
+        return self.world.now_ms - died_ms
+
+    def kill_leader(self) -> int:
+        """Cut the power of a leader that is not the holder, for one TTL. Return the losses."""
+        self.arrange(holder_leads=False)
+        dead, before = self.leader(), self.losses()
+        self.world.crash(dead)
+        self.world.run(self.ttl_ms)
+        self.world.restart(dead)
+        return self.losses() - before
+
+
+def lock_failover(deaths=20, nodes=3, losses=_LOSSES):
+    """The median time in ms from the death of a lock's holder until another node has entered, if
+    the holder was a `follower` or the `leader`. The first TTL is the default.
+
+    A waiting app polls every 60 ms here, and every 25 ms on a board.
+    """
+    rows = []
+    for ttl_ms in (None, _SHORT_TTL_MS):
+        for loss in losses:
+            cluster = Contest(nodes, loss, ttl_ms)
+            row = {"nodes": nodes, "ttl_ms": cluster.ttl_ms, "loss": loss, "deaths": deaths}
+            for role in _ROLES:
+                times_ms = [cluster.kill_holder(role == "leader") for _ in range(deaths)]
+                row[role] = round(median(times_ms))
+            rows.append(row)
+    default, short = rows[: len(losses)], rows[len(losses) :]
+    beyond_ms = max(row[role] - row["ttl_ms"] for row in default for role in _ROLES)
+    return {"beyond_ttl_ms": beyond_ms, "short_ttl_ms": short[0]["leader"], "rows": rows}
+
+
+def lock_retention(minutes=60, deaths=100, nodes=3, losses=_LOSSES):
+    """How often a running holder loses a lock with the default TTL: in `minutes` without any node
+    failure, and in `deaths` of a leader that does not hold it.
+    """
+    rows = []
+    for loss in losses:
+        cluster = Contest(nodes, loss)
+        cluster.wait(cluster.holder)
+        cluster.world.run(60_000 * minutes)
+        row = {"nodes": nodes, "loss": loss, "minutes": minutes, "lost_idle": cluster.losses()}
+        lost = sum(cluster.kill_leader() for _ in range(deaths))
+        rows.append(row | {"deaths": deaths, "lost_in_deaths": lost})
+    return {"rows": rows}
