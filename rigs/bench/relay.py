@@ -142,7 +142,7 @@ def relay_elections(minutes=60, starts=10, topologies=tuple(TOPOLOGIES)):
     """Elections of an idle cluster at 10 % loss, with relaying `off` and `on`.
 
     The `minutes` are divided among ten power-ups, because the position of the first leader matters.
-    The first five seconds of each do not count.
+    The first five seconds of each do not count. It takes hours to compare such low rates.
     """
     rows = []
     for name in topologies:
