@@ -24,6 +24,7 @@ from raftnow.tools.sim import campaign, endurance
 from raftnow.tools.sim.faults import LIVENESS_MS, RandomFaults, demand, settle
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from raftnow.tools.sim.world import CLUSTER
+from rigs import api_runs
 
 EVERY = 30  # one seed in this many is such a run
 FIRST_SEED = 25  # odd, so that none of them replaces a run with an endurance phase
@@ -336,8 +337,11 @@ def run(
     record: str | None = None,
     only: str = "",
 ) -> dict:
-    """As tools.sim.campaign.run, but one seed in EVERY has apps and the gateway."""
-    if seed % EVERY != FIRST_SEED or only or seconds < campaign.FAULTS_S:
+    """As tools.sim.campaign.run, but some seeds have apps and the gateway, or rigs.api_runs."""
+    is_full_run = not only and seconds >= campaign.FAULTS_S
+    if is_full_run and seed % api_runs.EVERY == api_runs.FIRST_SEED:
+        return api_runs.run(seed, nodes, seconds, record)
+    if not is_full_run or seed % EVERY != FIRST_SEED:
         return campaign.run(seed, nodes, seconds, record, only)
     nodes = nodes or plan_of(seed)[0]
     world, faults = campaign.prepare(seed, nodes, seconds, new_world=FuzzedWorld)

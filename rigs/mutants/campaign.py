@@ -71,7 +71,7 @@ def mutants(only="", on_progress=None):
     chosen = [mutant for mutant in catalogue() if only in mutant.name]
     killers = {killer for mutant in chosen for killer in mutant.killers}
     # `make fuzz` covers the seeds on the unmodified firmware; here they would take too long.
-    sound = _tried((None, sorted(one for one in killers if not one.startswith("seeds:"))))
+    sound = _tried((None, sorted(one for one in killers if "seeds:" not in one)))
     for killer, seen in sound.noticed.items():
         on_progress("the real core: %s: %s" % (killer, seen))
     work = [(mutant, mutant.killers) for mutant in chosen]

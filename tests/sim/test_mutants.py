@@ -62,7 +62,7 @@ def test_each_killer_exists(mutant):
             text = (ROOT / "tests" / "portable" / (module + ".py")).read_text()
             assert "\ndef %s()" % test in text, killer
         else:
-            assert kind == "seeds" if colon else scenarios.named(killer), killer
+            assert kind in ("seeds", "api_seeds") if colon else scenarios.named(killer), killer
 
 
 def test_a_mutant_of_the_catalogue_is_killed_by_its_scenario():

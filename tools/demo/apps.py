@@ -40,6 +40,11 @@ class Loop(asyncio.BaseEventLoop):
     def _write_to_self(self):
         pass
 
+    def is_due(self) -> bool:
+        """Return True if a callback is ready or a timer has expired."""
+        ready, timers = vars(self)["_ready"], vars(self)["_scheduled"]
+        return bool(ready or timers and timers[0].when() <= self.time())
+
     def step(self) -> None:
         outer = asyncio._get_running_loop()  # in a browser, another loop is already running
         asyncio._set_running_loop(None)

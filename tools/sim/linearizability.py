@@ -81,7 +81,7 @@ class Write:
     Attributes:
         returned_us: None if `code` is INDETERMINATE: the write may be applied at any later time.
         code: The result code (raft/message.py).
-        index: The log index that the client was told, or 0.
+        index: The log index that the client was told, or 0. None if its API does not tell.
         value: The output that the client got, or None: the sum for an `add`, otherwise 0.
     """
 
@@ -90,7 +90,7 @@ class Write:
     called_us: int
     returned_us: int | None = None
     code: int = INDETERMINATE
-    index: int = 0
+    index: int | None = 0
     value: int | None = None
 
     def __str__(self) -> str:
@@ -218,8 +218,8 @@ def _requests(history: OperationHistory) -> list[Write]:
             text = "%s is applied, but no such write is pending then" % applied
             others = [write for write in history.writes if write.command == applied.command]
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
-        # Equal writes are interchangeable, except that one with a result has no other chance.
-        found.append(min(possible, key=lambda write: write.code == INDETERMINATE))
+        # Equal writes are interchangeable, except that the first to return has the fewest chances.
+        found.append(min(possible, key=_deadline_us))
         same.remove(found[-1])
     for writes in waiting.values():
         for write in writes:
@@ -233,13 +233,16 @@ def _changes_a_lease(command: bytes) -> bool:
     return parsed is not None and parsed[0] == "cas" and str(parsed[1]).startswith(_LEASES)
 
 
+def _deadline_us(write: Write) -> float:
+    return inf if write.returned_us is None else write.returned_us
+
+
 def _may_cause(write: Write, applied: Applied) -> bool:
-    returned_us = inf if write.returned_us is None else write.returned_us
-    if not write.called_us <= applied.at_us <= returned_us:
+    if not write.called_us <= applied.at_us <= _deadline_us(write):
         return False
     if write.code == INDETERMINATE:
         return True
-    return write.code in (*_STORE_CODES, BAD_COMMAND) and write.index == applied.index
+    return write.code in (*_STORE_CODES, BAD_COMMAND) and write.index in (applied.index, None)
 
 
 def _check_reads(history: OperationHistory, states: list[Values]) -> None:
