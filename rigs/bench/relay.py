@@ -37,7 +37,7 @@ TOPOLOGIES = {
 }
 
 
-class Row(BenchCluster):
+class RowCluster(BenchCluster):
     """A cluster in the given `topology`, five seconds after power-up. It may have no leader."""
 
     def __init__(self, topology: Topology, seed: int, relay: bool, loss: float = 0.0):
@@ -112,7 +112,7 @@ def _measure(name: str, seeds: range) -> dict:
     served = relayed = 0
     writes_ms, recoveries_ms = [[] for _ in range(topology.nodes)], []
     for seed in seeds:
-        cluster = Row(topology, seed, relay=True)
+        cluster = RowCluster(topology, seed, relay=True)
         if not cluster.serves_all():
             continue
         served += 1
@@ -124,7 +124,7 @@ def _measure(name: str, seeds: range) -> dict:
     return {
         "topology": name,
         "starts": len(seeds),
-        "unrelayed": sum(Row(topology, seed, relay=False).serves_all() for seed in seeds),
+        "unrelayed": sum(RowCluster(topology, seed, relay=False).serves_all() for seed in seeds),
         "served": served,
         "relayed": relayed,
         "direct": _median(writes_ms[0]),
@@ -164,7 +164,7 @@ def relay_elections(minutes=60, starts=10, topologies=tuple(TOPOLOGIES)):
 def _elections(topology: Topology, relay: bool, minutes: float, starts: int) -> int:
     count = 0
     for seed in range(1, starts + 1):
-        world = Row(topology, seed, relay, _LOSS).world
+        world = RowCluster(topology, seed, relay, _LOSS).world
         before = len(world.checks.leaders)
         world.run(60_000 * minutes / starts)
         count += len(world.checks.leaders) - before
