@@ -294,6 +294,7 @@ def write_and_read(demo):
     for words, output in (
         (("set", "lamp", "on"), "committed as entry"),
         (("set", "lamp", "off", "--if", "on"), "committed as entry"),
+        (("set", "2", "20"), "committed as entry"),
         (("set", "2", "22.0"), "committed as entry"),
         (("add", "2", "-26"), "committed as entry"),
         (("set", "2", "warm"), "value “warm” must be a number, like the current value (-4)"),

@@ -198,7 +198,7 @@ def test_command_line_reads_writes_and_transfers_leadership(demo, link, tmp_path
     raftnow("set 2 31 --if 30")
     assert "compare-and-set failed" in raftnow("set 2 32 --if 30", 1)
     assert '{"0": 0, "1": 0, "2": 31,' in raftnow("get --node 4 --json")
-    assert "integer" in raftnow("set 2 ON", 1)
+    assert "must be a number" in raftnow("set 2 warm", 1)
     victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(WAIT_S))
     assert raftnow("transfer %d" % victim) == "node %d is the leader\n" % victim
     nodes = json.loads(raftnow("status --json"))["nodes"]
