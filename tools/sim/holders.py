@@ -72,7 +72,7 @@ class Holder:
         claim, now_us = self._claim, self._real_us()
         if not self.keeps_running:
             leases.release_all()
-        elif claim is None or self._boot != self.node.boots:
+        elif claim is None or claim not in leases._claims:  # after a restart, or the end of an app
             self._claim = leases.claim(KEY, self._random.choice(self._ttls_ms))
             self._boot, self._is_lost = self.node.boots, False
         elif not claim.token and not claim.is_full:
