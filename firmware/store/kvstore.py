@@ -333,6 +333,7 @@ class KeyValueStore:
         if command[0] == AS_EPHEMERAL or self.has_leases(OWNER_OF):
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
+        clauses.reverse()  # a lock's clause is the last, and NOT_HELD has priority over MISMATCH
         writes = []
         size, count = len(self.buffer), len(self._offsets) - 1
         for op, key, value in clauses:

@@ -82,6 +82,19 @@ def test_update_with_a_lock_commits_only_while_it_is_held():
     assert nodes.do(cluster.get("a")) == 1
 
 
+def test_update_with_a_lost_lock_raises_even_if_an_expectation_fails_too():
+    nodes = Nodes()
+    cluster = nodes[nodes.follower()]
+
+    async def main():
+        async with cluster.lock("pump") as lock:
+            await nodes.sleep(200)
+            nodes.testbed.leader().driver.replica.leases.tick(nodes.testbed.now_ms + 2001)
+            await cluster.update({"a": 2}, expect={"a": 1}, lock=lock)
+
+    assert raises(raftnow.LockLost, nodes.do, main(), 1000)
+
+
 def test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock():
     nodes = Nodes()
     cluster = nodes[nodes.follower()]

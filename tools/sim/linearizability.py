@@ -185,7 +185,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
         changes[key] = total = store.get(key, 0) + arguments[0]
         if not -(2**31) <= total < 2**31:
             return store, OVERFLOW, None
-    for key, value in expect.items():
+    for key, value in reversed(expect.items()):  # the lock comes last, and has priority
         if store.get(key) != value:
             return store, NOT_HELD if key[0] == _LOCK and value is not None else MISMATCH, None
     for key, value in list(changes.items()):
