@@ -53,6 +53,7 @@ class Contest(BenchCluster):
         """Cut the holder's power, and return the ms until another node has entered."""
         self.arrange(holder_leads)
         dead, died_ms = self.holder(), self.world.now_ms
+        assert dead is not None
         self.world.crash(dead)
         self.wait(self.holder)
         self.world.restart(dead)

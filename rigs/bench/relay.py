@@ -74,7 +74,9 @@ class RowCluster(BenchCluster):
         """Write from all followers, and add each time to `times_ms[relay nodes on its way]`."""
         for node_id in self.followers() * _WRITES:
             self.world.run(100 + self.world.random.randrange(100))
-            times_ms[self.relays_between(node_id)].append(self.try_write(node_id).took_ms)
+            hops, took_ms = self.relays_between(node_id), self.try_write(node_id).took_ms
+            assert took_ms is not None
+            times_ms[hops].append(took_ms)
 
     def kill_relay(self) -> float:
         """Cut a relay node's power. Return the ms until each node that it served has written."""

@@ -121,7 +121,7 @@ def measure(on_progress: Callable[[str], None] = print) -> dict:
     return {"ok": not missed, **result, "missed": missed}
 
 
-def replay_life(simulation: "MeasuredCluster", node_id: int, has_gateway: bool) -> dict[str, int]:
+def replay_life(simulation: "MeasuredCluster", node_id: int, has_gateway: bool) -> dict:
     """Replay a node's `MeasuredCluster.live` in an ESP32's heap, which the trace's garbage shares.
 
     Returns:

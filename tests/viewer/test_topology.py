@@ -82,7 +82,7 @@ def test_marks_and_roles_are_distinguishable_by_shape_alone(qtbot, look):
     topology.resize(400, 400)
     for role in (LEADER, FOLLOWER, CANDIDATE, "silent"):
         is_silent = role == "silent"
-        model.nodes = {3: NodeState(3, 0, is_silent, None if is_silent else role, term=1)}
+        model.nodes = {3: NodeState(3, 0, is_silent, role=None if is_silent else role, term=1)}
         topology.show_moment(model, 0)
         at = topology._points[3].toPoint()
         size = int(topology.size_px)
