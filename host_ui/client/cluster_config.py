@@ -25,7 +25,7 @@ from raftnow.raft.auth import SecretRing, network_name
 from raftnow.raft.settings import Settings
 
 PATH = pathlib.Path("cluster.toml")
-# The largest measured cluster that powers up with a single election (docs/benchmarks.md, power_up).
+# The largest measured cluster that forms when powered up together (docs/benchmarks.md, power_up).
 NODES_MAX = 15
 _DOTS_MAX = 500  # per line: tomllib takes minutes to parse thousands
 BYTES_MAX = 100_000  # file size limit: three times the size needed for 223 boards

@@ -81,11 +81,11 @@ def full_store(minutes=60, nodes=5, mhz=MHZ):
     return {"rows": [row]}
 
 
-def power_up(starts=3, nodes=(7, 15, 20), mhz=MHZ):
+def power_up(starts=3, nodes=(7, 12, 15), mhz=MHZ):
     """All nodes are switched on together; the worst of several starts.
 
     `first_leader` is in ms, and `gathered` is the seconds until all nodes are members and up to
-    date. `elections` counts those after the first.
+    date. `elections` counts those after the first. Twenty nodes can take over a minute.
     """
     rows = []
     for count in nodes:

@@ -2,7 +2,7 @@
 
 import re
 import resource
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from rigs.spec import tlc
 
@@ -99,6 +99,13 @@ _FIGURE_8 = _DIVERGED + "UpdateTerm 1," + _elect(1, "2") + "AcceptEntries 2,"
 _UNWRITTEN = "Campaign 1, Persist 1, UpdateTerm 2, GrantVote 2, Persist 2, BecomeLeader 1,"
 _SLOW_ELECTION = "UpdateTerm 3, Campaign 3, Persist 3, UpdateTerm {0}, GrantVote {0}, Persist {0}"
 _RARE = "StepDown Restart"
+# A membership change is in progress when the elections begin.
+_CHANGES = RaftBounds(
+    index=3,
+    changes=2,
+    omitted=_RARE + " Propose AcceptCatchUp OverheardCommit LearnCommit",
+    opening=_COMMITTED + "ChangeVoters 1",
+)
 
 # With all guards, each of these must end without a violation.
 QUICK = {
@@ -112,13 +119,8 @@ THOROUGH = {
     "changes in one term": RaftBounds(
         4, 3, terms=1, index=3, changes=2, omitted=_RARE + " Propose"
     ),
-    "changes in three terms": RaftBounds(
-        terms=3,
-        index=3,
-        changes=2,
-        omitted=_RARE + " Propose AcceptCatchUp OverheardCommit LearnCommit",
-        opening=_COMMITTED + "ChangeVoters 1",
-    ),
+    "changes in two terms": _CHANGES,
+    "changes in three terms": replace(_CHANGES, terms=3),
 }
 
 # Without one guard, TLC must find a violation within these bounds.
