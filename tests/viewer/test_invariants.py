@@ -1,7 +1,7 @@
 """The viewer shows an alarm if, and only if, a Raft invariant is violated."""
 # ruff: noqa: F811
 
-from PyQt6.QtCore import Qt
+from PyQt6.QtCore import QPoint, Qt
 from PyQt6.QtWidgets import QLabel, QToolTip
 
 from raftnow.firmware.store.kvstore import set_command
@@ -66,8 +66,15 @@ def test_strings_from_nodes_are_not_interpreted_as_html(open_window, qtbot, tmp_
         qtbot.waitUntil(lambda: any("<img" in event.text for event in one.events.model.rows))
         row = ["<img" in event.text for event in one.events.model.rows].index(True)
         texts.append(one.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
-        one.model.nodes[1].app = evil
-        qtbot.mouseMove(one.topology, one.topology._points[1].toPoint())
+
+        def hover():
+            """The new panel may still move the node, and a poll may replace its app's name."""
+            qtbot.mouseMove(one.topology, QPoint(1, 1))
+            one.model.nodes[1].app = evil
+            qtbot.mouseMove(one.topology, one.topology._points[1].toPoint())
+            return "elsewhere" in QToolTip.text()
+
+        qtbot.waitUntil(hover)
         texts.append(QToolTip.text())
         assert boxes(one) and {one.form.result, one.invariants.label} <= set(labels)
         for text in texts:

@@ -184,7 +184,7 @@ def test_app_that_raises_is_restarted():
             console = running.wait_for(node, "restarts in 2 s")
             assert 'File "app.py", line 2, in main' in console
             assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
-        assert re.search(r'File "raftnow/firmware/store/api.py", line \d+, in set', console)
+        assert re.search(r'File "raftnow/firmware/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1
         log = logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
