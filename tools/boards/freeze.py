@@ -9,6 +9,7 @@ unexpected layout is rejected.
 import io
 import re
 import struct
+from array import array
 from collections.abc import Collection
 
 from raftnow.tools.boards import ImageError
@@ -326,7 +327,8 @@ class Tables:
         if isinstance(value, tuple):
             return _words(len(value), *map(self._constant, value))
         if isinstance(value, float):
-            return struct.pack("<f", value)
+            # As on the chip, a literal that is too large for 32 bits is infinite.
+            return struct.pack("<f", array("f", [value])[0])
         if isinstance(value, int):
             digits = (value.bit_length() + 15) // 16
             address = self.add(abs(value).to_bytes(2 * digits, "little"))
