@@ -534,6 +534,8 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network.isolate(3)
     network.run_heartbeats(1, 2 * SLOW.remove_ms // 50)
     network.cut = set()
+    network.run_heartbeats(1, 4)
+    network[1].timer_report.data = b""  # as if its one empty report were lost
     network.run_heartbeats(1, 400)
     network.isolate(3)
     network[1].transfer(2)
