@@ -143,7 +143,8 @@ def test_page_shows_a_cluster_and_reconnects_automatically(page, tmp_path):
             page.get_by_role("button", name="2: 34. Change it").wait_for()
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
             page.get_by_role("button", name="Node %d, leader" % first).click()
-            page.get_by_role("button", name="Kill").click()
+            # On a busy host, the page may replace the button between press and release.
+            page.get_by_role("button", name="Kill").dispatch_event("click")
             second = leader(page, first)
         away.wait_for()
         assert page.locator("body.gone").count() == 1
