@@ -11,9 +11,9 @@ except ImportError:
 
 from raftnow.firmware.cluster_clock import ClusterClock
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.raft import member_timers
+from raftnow.raft import acks, member_timers
 from raftnow.raft.core import Raft
-from raftnow.raft.message import LINEARIZABLE, identity
+from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, identity
 from raftnow.raft.proposals import PendingCommand, Proposals
 from raftnow.raft.reads import ReadQueue
 
@@ -37,11 +37,14 @@ class Replica:
         generation: The cluster's generation (firmware.membership.recovery).
         ephemeral_s: The TTL of this node's ephemeral keys.
         leases: The firmware.leases.Leases, or None until `load_leases` is called.
+        in_sync_until_ms: A follower has fallen behind after this time, unless it has had all
+            entries again that its leader reports as committed.
     """
 
     generation = 1
     ephemeral_s = 5
     leases: "Leases | None" = None
+    in_sync_until_ms = 0
 
     def __init__(
         self, raft: Raft, state_machine, now_ms: Callable[[], int], wake: Callable
@@ -64,6 +67,25 @@ class Replica:
     def has_pending(self) -> bool:
         """Return True while a proposal or a read awaits its result."""
         return self.proposals.has_pending() or self.reads.has_pending()
+
+    def is_current(self) -> bool:
+        """Return True if this node is in contact with a majority, and its store is up to date.
+
+        Whatever relies on the local store without a linearizable read must ask this. While it is
+        True, the store lacks no write that was committed over 4 s ago (freshness rule).
+        """
+        raft, now_ms = self.raft, self.now_ms()
+        settings = raft.settings
+        # Until it has applied an entry of this term, a node does not know what is committed (§8).
+        if raft.leader == NOBODY or raft.log.term_at(raft.applied_index) != raft.term:
+            return False
+        if raft.role == LEADER:
+            return acks.majority_has(raft, "last_contact_ms", now_ms - settings.quorum_ms)
+        return (
+            now_ms - raft.leader_contact_ms <= settings.election_max_ms
+            and now_ms < self.in_sync_until_ms
+            and not member_timers.is_reported_silent(raft)
+        )
 
     def is_online(self, node_id: int) -> bool:
         """Return True if this is our own id, or that of a member that answers the leader."""

@@ -81,6 +81,16 @@ def is_online(raft: "Raft", peer: int) -> bool:
     return raft.configuration.contains(peer)
 
 
+def is_reported_silent(raft: "Raft") -> bool:
+    """Return True if a recent report says that the leader does not hear this follower."""
+    report = raft.timer_report
+    if report.data and raft.now_ms - report.at_ms <= 2 * raft.settings.quorum_ms:
+        for listed, kind, _ in records(report):
+            if listed == raft.identity:
+                return kind == SILENT
+    return False
+
+
 def _is_outdated(raft: "RaftState") -> bool:
     """Return True if heartbeats have continued without reports, so all timers have stopped."""
     age_ms = raft.leader_contact_ms - raft.timer_report.at_ms

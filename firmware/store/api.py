@@ -36,7 +36,8 @@ class StoreApi:
         Args:
             key: The key to read.
             default: What to return if the key does not exist.
-            stale: Read the local copy instead. That needs no quorum, but may be out of date.
+            stale: Read the local copy instead. That needs no quorum, but may be out of date. On a
+                node, it is at most 4 s old while `has_quorum` is True.
 
         Raises:
             Unavailable: There is no quorum. A stale read on a node never raises this.
@@ -137,7 +138,8 @@ class StoreApi:
 
         It yields the current values first, and then each change. The value is None for a deleted
         key, and at first if the one `key` does not exist. It follows the local copy, so it needs no
-        quorum, and it never yields an older value of a key after a newer one.
+        quorum, and it never yields an older value of a key after a newer one. On a node that is cut
+        off it just waits, so check `has_quorum` if an old value could do harm.
 
         It reports state, not events: of several changes in quick succession, it may yield only the
         last. So count button presses with `add`. The keys of an `update` arrive one by one; `items`

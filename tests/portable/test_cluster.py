@@ -338,6 +338,43 @@ def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound()
     assert not nodes[other].has_quorum
 
 
+def test_follower_that_is_not_heard_has_no_quorum():
+    """If it has missed an entry, its store is frozen, because it cannot ask for a repetition."""
+    for has_gap, bound_ms in ((True, QUORUM_BOUND_MS), (False, 2 * QUORUM_BOUND_MS)):
+        nodes = Nodes()
+        mute, leader = nodes.follower(), nodes.leader()
+        unheard = {(mute, other) for other in nodes.seen}
+        nodes.testbed.cut = unheard | ({(leader, mute)} if has_gap else set())
+        nodes.do(nodes[leader].set("lamp", True))
+        nodes.testbed.cut = unheard
+        nodes.run(bound_ms)
+        assert nodes.do(nodes[mute].get("lamp", False, stale=True)) is not has_gap
+        assert not nodes[mute].has_quorum and nodes[mute].leader is None
+        nodes.isolate()
+        nodes.run(QUORUM_BOUND_MS)
+        assert nodes[mute].has_quorum and nodes.do(nodes[mute].get("lamp", stale=True))
+
+
+def test_restarted_node_has_no_quorum_until_it_has_caught_up():
+    nodes = Nodes(snapshot_entries=4, keep_entries=0)
+    late, leader = nodes.follower(), nodes.leader()
+    nodes.testbed[late].off()
+    for number in range(12):
+        nodes.do(nodes[leader].set(number, 100 * "x"))
+    nodes.testbed.boot(late)
+    nodes.start_app(late)
+    for _ in range(QUORUM_BOUND_MS):
+        if not nodes[late].has_quorum:
+            nodes.run(1)
+    assert nodes[late].has_quorum and len(nodes.testbed[late].values) == 12
+
+
+def test_stalled_leader_has_no_quorum_even_before_its_next_step():
+    nodes = Nodes()
+    nodes.testbed.now_ms += QUORUM_BOUND_MS
+    assert not nodes[nodes.leader()].has_quorum
+
+
 def test_clocks_agree_again_after_a_node_that_has_just_booted_becomes_leader():
     """The survivor's clock then jumps back, which is why `clock_ms` does not promise otherwise."""
     nodes = Nodes()

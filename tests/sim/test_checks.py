@@ -12,6 +12,7 @@ import pytest
 
 from raftnow.firmware.driver import Driver
 from raftnow.firmware.membership.peers import Peers
+from raftnow.firmware.replica import Replica
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft import acks, core, election, replication, sessions, snapshot
 from raftnow.raft.core import Raft
@@ -346,6 +347,24 @@ def test_caught_an_assertion(monkeypatch):
 
     handle(monkeypatch, APPEND, on_append)
     assert "injected failure" in caught("no node fails", swarm, 3).facts
+
+
+def test_caught_a_node_that_does_not_notice_that_it_is_behind(monkeypatch):
+    def play():
+        world = led(3)
+        leader = world.leader()
+        mute = leader % 3 + 1
+        world.cut(leader, mute)
+        for other in {1, 2, 3} - {mute}:
+            world.cut(mute, other)
+        world.propose(leader, set_command(0, 1))
+        world.run(100)
+        world.mend(leader, mute)
+        world.run(5000)
+
+    play()
+    monkeypatch.setattr(Replica, "is_current", lambda replica: replica.raft.leader != NOBODY)
+    caught("freshness", play)
 
 
 def never(raft):

@@ -18,6 +18,8 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     durable majority       a committed entry is on the flash of a majority of the voters
     store                  a node's store is the result of the committed entries that it applied
     fresh after restart    a node restarts with all that it had applied 5 s before its last step
+    freshness              a node that considers itself current has applied all that was committed
+                           4 s ago
     apps                   a node runs only apps that the cluster has committed
     durability             an entry reported to a client as COMMITTED stays committed
     exactly once           a command is applied at most once, and never after it was rejected
@@ -76,6 +78,7 @@ _CLIENT_AGE_US = 2_002_000  # the same limit for client frames
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
 _RELAYS_BEATS = 70  # a request holds for 60 heartbeats, and its expiry is noticed a little later
 _FORGETS_MS = 5000  # a restart may undo what a node applied within this time
+_FRESH_TIMEOUTS = 4000 / 300  # the 4 s of the freshness rule, in longest election timeouts
 _FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
 
 # A frame is a repetition if it equals an earlier one in these fields, so acks of different frames
@@ -160,6 +163,7 @@ class Checks(SafetyChecks):
             snapshot_digest(*self._sessions.snapshot_parts())
         ]  # of the sessions, by applied index
         self._configurations = [config.initial_configuration]
+        self._committed_us = []  # when each entry was committed
         self._apps = {0}  # apps that the cluster has committed
         self._executions = {}  # index -> {applied command: its result code}
         self._proposal_counts = {}  # command -> how often clients proposed it
@@ -324,6 +328,17 @@ class Checks(SafetyChecks):
         before_ms = node.local_ms(node.now_us) - _FORGETS_MS
         while seen.recent and seen.recent[0][0] <= before_ms:
             _, seen.restart_index = seen.recent.popleft()
+        if node.raft.applied_index < len(self._committed_us):
+            self._check_freshness(node)
+
+    def _check_freshness(self, node):
+        index = node.raft.applied_index
+        since_us = max(self._committed_us[index], self.clocks_wrong_until_us)
+        lag_ms = (self.world.now_us - since_us) / 1000
+        limit_ms = _FRESH_TIMEOUTS * node.raft.settings.election_max_ms
+        if lag_ms > limit_ms and node.driver.replica.is_current():
+            template = "node %d has a quorum, but has lacked entry %d for %d ms"
+            self.broken("freshness", template, node.id, index + 1, lag_ms)
 
     def writing(self, node):
         """Check that the commit index of `node` does not rely on the flash write it begins."""
@@ -483,6 +498,7 @@ class Checks(SafetyChecks):
             return
         entry = self.committed[index - 1]
         self.counts["committed"] += 1
+        self._committed_us.append(self.world.now_us)
         self._index = index
         self._sessions.apply(index, entry[1], entry[2])
         self._digests.append(self._state_machine.digest())
