@@ -12,6 +12,8 @@ import ipaddress
 import json
 import secrets
 import socket
+import time
+import weakref
 from collections.abc import Callable
 from pathlib import Path
 
@@ -27,7 +29,31 @@ COOKIE = "raftnow"
 PAGES_MAX = 16  # simultaneous WebSocket connections
 COMMAND_MAX = 10_000  # bytes
 REFRESH_S = 0.05
-GUESS_S = 1  # minimum delay between two failed password attempts
+GUESS_S = 1  # after a wrong password, no password is checked for this long
+
+
+class PasswordCheck:
+    """Checks passwords, with at most one wrong one per GUESS_S from all addresses together.
+
+    The right password waits like any other, or a guesser would not need to wait for the answer.
+    Addresses take turns, so a flood of guesses delays the owner by one guess per address.
+    """
+
+    def __init__(self, password: str):
+        self._password = password
+        self._due_s = 0.0
+        self._turn = asyncio.Lock()  # first come, first served
+        self._queues = weakref.WeakValueDictionary[str | None, asyncio.Lock]()
+
+    async def accepts(self, address: str | None, given: str) -> bool:
+        """Wait for the turn of `address`, and return True if `given` is the password."""
+        queue = self._queues.setdefault(address, asyncio.Lock())
+        async with queue, self._turn:
+            await asyncio.sleep(self._due_s - time.monotonic())
+            if _same(given, self._password):
+                return True
+            self._due_s = time.monotonic() + GUESS_S
+            return False
 
 
 class Server:
@@ -43,7 +69,7 @@ class Server:
         self._watch = Watch(cluster)
         self._password = password
         self._ticket = secrets.token_urlsafe()  # session cookie, issued after authentication
-        self._guess = asyncio.Lock()
+        self._check = PasswordCheck(password)
         self._pages = 0
 
     def run(self, host: str, port: int, ready: Callable[[], None]) -> None:
@@ -96,12 +122,11 @@ class Server:
         scheme, _, pair = request.headers.get("Authorization", "").partition(" ")
         if scheme.lower() != "basic":
             return False
-        with contextlib.suppress(ValueError):
-            if _same(base64.b64decode(pair).decode().partition(":")[2], self._password):
-                return True
-        async with self._guess:
-            await asyncio.sleep(GUESS_S)
-        return False
+        try:
+            given = base64.b64decode(pair).decode().partition(":")[2]
+        except ValueError:
+            return False
+        return await self._check.accepts(request.remote, given)
 
     # Routes.
 

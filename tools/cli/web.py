@@ -10,6 +10,7 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.cli.common import ClusterFile, fail, import_extra, progress
 
 group = typer.Typer()
+PASSWORD_MIN = 8  # at one guess per second, a PIN of four digits falls within three hours
 
 
 @group.command()
@@ -23,14 +24,16 @@ def web(
         typer.Option(
             envvar="RAFTNOW_WEB_PASSWORD",
             show_default="a new one each time",
-            help="The password for other devices.",
+            help="The password for other devices: at least %d characters." % PASSWORD_MIN,
         ),
     ] = "",
     cluster: ClusterFile = "",
 ):
     """Serve a web UI to view and change the cluster, also on a phone."""
     web_server = import_extra("raftnow.host_ui.web_server", "web")
-    password = password or secrets.token_hex(4)
+    password = password or secrets.token_hex(PASSWORD_MIN // 2)
+    if others and len(password) < PASSWORD_MIN:
+        fail("the password is easy to guess: use at least %d characters" % PASSWORD_MIN)
     server = web_server.Server(ClusterConfig.load(cluster), password if others else "")
 
     def ready():
