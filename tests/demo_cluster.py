@@ -137,6 +137,7 @@ class DemoCluster(Demo):
         if self._threaded:
             super().__exit__()
         self._udp.close()
+        self._mark.close()
         self._patch.undo()
         self._folder.cleanup()
 

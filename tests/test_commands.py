@@ -18,12 +18,12 @@ from raftnow.host_ui.client import link
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
-from raftnow.tools import connect
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
+from raftnow.tools.demo.demo import Demo
 from tests.demo_cluster import DemoCluster
 
 
@@ -59,21 +59,22 @@ def test_bare_fault_name_suggests_the_fault_command():
 
 def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_path, monkeypatch):
     """A running demo takes precedence, so that experiments cannot change a real store."""
-    monkeypatch.setattr(connect, "is_running", lambda path: False)
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
     code, output = raftnow("get", "--json")
     assert code == 0 and json.loads(output) == dict.fromkeys("01234", 0)
     (tmp_path / "below").mkdir()
     monkeypatch.chdir(tmp_path / "below")
     code, output = raftnow("get", "1")
     assert (code, output) == (0, "0\n")
-    monkeypatch.setattr(connect, "is_running", lambda path: True)
-    assert commands.find_cluster("") == str(connect.CLUSTER_FILE)
+    monkeypatch.setattr(commands, "is_running", lambda path: True)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert commands.find_cluster("") == str(commands.CLUSTER_FILE)
     assert commands.find_cluster("other.toml") == "other.toml"
 
 
 @pytest.mark.parametrize("words", ["get 99", "lesson nowhere"])
 def test_a_missing_key_or_lesson_gives_an_error(garden, monkeypatch, words):
-    monkeypatch.setattr(connect, "is_running", lambda path: False)
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
     code, output = raftnow(*words.split())
     assert code == 1 and "there is no " in output and words.split()[1] in output
 
@@ -127,7 +128,7 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     if words != "status":  # `status` finishes before the collector timeout anyway
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
-    monkeypatch.setattr(connect, "is_running", lambda path: False)
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
     for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
         monkeypatch.setattr(module, name, 4)
     known = ClusterConfig.load()
@@ -144,7 +145,7 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
 
 def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
     """After 'set light dim', 'set light 0' stores the string "0", which is truthy in an app."""
-    monkeypatch.setattr(connect, "is_running", lambda path: False)
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
     assert "holds a string" not in raftnow("set", "light", "dim")[1]
     code, output = raftnow("set", "light", "0")
     assert code == 0 and "for an integer, delete it first" in output
@@ -164,7 +165,7 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
             cli.main()
         return "".join(capsys.readouterr())
 
-    monkeypatch.setattr(connect, "is_running", lambda path: False)
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
     (tmp_path / "scenario.txt").write_text("# %s\nnodes 3\n----\nok\n" % ESCAPE)
     (tmp_path / "wrong.txt").write_text("%s 3\n" % ESCAPE)
     (tmp_path / "backup.json").write_text(json.dumps({"values": {ESCAPE: 1}}))
@@ -337,3 +338,45 @@ def test_get_does_not_wait_for_a_dead_node(garden, dead):
     began_ms = garden.world.now_ms
     assert raftnow("get", "1", "--cluster", "cluster.toml") == (0, "0\n")
     assert garden.world.now_ms - began_ms < 500  # in simulated time
+
+
+@pytest.mark.parametrize(
+    "values",
+    [{"key %d" % n: "x" * 100 for n in range(60)}, dict.fromkeys(map(str, range(501)), 0)],
+    ids=["bytes", "keys"],
+)
+def test_restore_of_a_backup_that_does_not_fit_changes_nothing(garden, tmp_path, values):
+    (tmp_path / "large.json").write_text(json.dumps({"values": values}))
+    before = garden.world.stores()
+    code, output = raftnow("restore", "large.json", "--yes", "--cluster", "cluster.toml")
+    assert garden.world.stores() == before
+    assert code == 1 and "does not fit" in output and "Nothing was changed" in output
+
+
+@pytest.mark.parametrize("key, why", [("other", "does not fit"), ("alive", "is ephemeral")])
+def test_restore_considers_the_ephemeral_keys_that_stay(tmp_path, key, why):
+    (tmp_path / "backup.json").write_text(json.dumps({"values": {key: "x" * 70}}))
+    with DemoCluster(nodes=1, bytes_max=100) as one:
+        replica = one.nodes[1].driver.replica
+        write = replica.load_leases().as_ephemeral(set_command("alive", 1))
+        one.world.touch(1, lambda _: replica.propose(write, lambda *_: None))
+        one.sleep(1)
+        before = one.world.stores()
+        words = "restore", str(tmp_path / "backup.json"), "--yes"
+        code, output = raftnow(*words, "--cluster", str(one.cluster.path))
+        assert one.world.stores() == before
+    assert code == 1 and why in output
+
+
+def test_command_never_uses_real_boards_because_the_demo_is_slow(garden, tmp_path, monkeypatch):
+    slow = Demo(nodes=1, file=tmp_path / "demo" / "cluster.toml")  # it never answers
+    monkeypatch.setattr(commands, "CLUSTER_FILE", slow.cluster.path)
+    before = garden.world.stores()
+    code, output = raftnow("set", "1", "2")
+    assert garden.world.stores() == before
+    assert code == 1 and "--cluster %s" % slow.cluster.path in output, "nobody would read a hint"
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert commands.find_cluster("") == str(slow.cluster.path)
+    with slow:
+        pass
+    assert commands.find_cluster("") == str(tmp_path / "cluster.toml")

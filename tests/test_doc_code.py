@@ -12,7 +12,6 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.testing import Simulation
-from raftnow.tools import connect
 from raftnow.tools.build import ROOT
 from rigs.docs import tables
 from tests.demo_cluster import DemoCluster
@@ -36,7 +35,6 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
             test()
         elif "raftnow.connect(" in source:
             with DemoCluster(nodes=3) as demo:
-                monkeypatch.setattr(connect, "is_running", lambda path: False)
                 shutil.copy(demo.cluster.path or "", "cluster.toml")
                 runpy.run_path(name)
         elif '"%s"' % name not in tested:

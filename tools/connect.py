@@ -19,15 +19,26 @@ def nearest_cluster_file() -> Path:
     return next((f / PATH for f in (here, *here.parents) if (f / PATH).exists()), PATH)
 
 
-def default_cluster_file() -> Path:
-    """Return the running demo's file, so that experiments spare real boards, or the nearest one."""
-    return CLUSTER_FILE if is_running(CLUSTER_FILE) else nearest_cluster_file()
+def _chosen_file(cluster_file: str | os.PathLike | None, demo: bool) -> Path:
+    if demo:
+        if cluster_file:
+            raise ValueError("pass either a cluster file or demo=True, not both")
+        if not is_running(CLUSTER_FILE):
+            raise Unavailable("no demo is running: start 'raftnow demo' first")
+        return CLUSTER_FILE
+    if not cluster_file and not nearest_cluster_file().exists():
+        raise Unavailable(
+            "there is no %s in this folder or above: run 'raftnow flash', name the file,"
+            " or use connect(demo=True) for the demo" % PATH
+        )
+    return Path(cluster_file or nearest_cluster_file())
 
 
 @contextlib.asynccontextmanager
 async def connect(
     cluster_file: str | os.PathLike | None = None,
     *,
+    demo: bool = False,
     timeout_s: float = 10,
     node: int | str | None = None,
 ) -> AsyncIterator[Connection]:
@@ -37,19 +48,20 @@ async def connect(
             await cluster.set("lamp", True)
 
     Args:
-        cluster_file: The cluster file. By default that of the running demo, otherwise cluster.toml
-            in the current folder or its nearest ancestor.
+        cluster_file: The cluster file. By default cluster.toml in the current folder or its
+            nearest ancestor, also while a demo is running.
+        demo: Connect to the running demo instead.
         timeout_s: How long connecting, and then each call, waits for the cluster.
         node: The id or name of the only node to use. By default calls go to the leader, and
             fail over.
 
     Raises:
         Unavailable: There is no cluster file, or no node answers. The message says what to check.
-        ValueError: No node has that name.
+        ValueError: No node has that name, or both `cluster_file` and `demo` are given.
     """
     with contextlib.ExitStack() as stack:
         try:
-            cluster = ClusterConfig.load(Path(cluster_file or default_cluster_file()))
+            cluster = ClusterConfig.load(_chosen_file(cluster_file, demo))
             link = stack.enter_context(Link.to(cluster))
             node_id = None if node is None else link.node_id(node)
         except UserError as error:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.build import DATA, ROOT, modules, start_files
-from raftnow.tools.demo.running_demo import is_running
+from raftnow.tools.demo.running_demo import is_running, mark_running
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.image import VirtualBoardError
 
@@ -72,6 +72,7 @@ class VirtualCluster:
         if voters is not None:
             self.cluster.settings["planned_voters"] = voters
         self.cluster.save(directory / "cluster.toml")
+        self._mark = mark_running(directory / "cluster.toml")
         self.boards = VirtualBoards(directory, seed=seed)
         if gateway:
             router = {"ssid": gateway["wifi"], "key": gateway["wifi_password"], "channel": 1}
@@ -96,7 +97,7 @@ class VirtualCluster:
             # On a busy host, the collector can take longer to boot than a client waits for it.
             self.boards.wait_for(COLLECTOR, "collector, UDP port")
         except BaseException:
-            self.boards.close()
+            self.__exit__()
             raise
 
     @staticmethod
@@ -116,3 +117,4 @@ class VirtualCluster:
 
     def __exit__(self, *_):
         self.boards.close()
+        self._mark.close()

@@ -17,7 +17,6 @@ from tests.demo_cluster import DemoCluster
 def demo(monkeypatch):
     """Three nodes, whose cluster.toml is in the working directory. Node 1 is the leader."""
     with DemoCluster(nodes=3) as one:
-        monkeypatch.setattr(connect, "is_running", lambda path: False)
         monkeypatch.chdir(one.cluster.path.parent)
         yield one
 
@@ -192,3 +191,18 @@ def test_csv_logger_example_logs_each_change(demo, capsys):
     run(script)
     rows = [row[1:] for row in csv.reader(capsys.readouterr().out.splitlines())]
     assert rows == [["key", "value"], *(["temp/bed", text] for text in ("21.5", "off, dry", ""))]
+
+
+def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypatch):
+    async def script(cluster):
+        await cluster.set("lamp", 1)
+
+    monkeypatch.setattr(connect, "CLUSTER_FILE", demo.cluster.path)
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(raftnow.Unavailable, match=r"no cluster.toml.*connect\(demo=True\)"):
+        run(script)
+    run(script, demo=True)
+    monkeypatch.setattr(connect, "CLUSTER_FILE", tmp_path / "ended.toml")
+    demo.cluster.save("cluster.toml")
+    with pytest.raises(raftnow.Unavailable, match="no demo is running"):
+        run(script, demo=True)

@@ -54,8 +54,7 @@ def test_demo_suggests_a_command_that_suits_its_app(option, command, tmp_path, m
     assert " %s --cluster" % command in run_cli("demo", "--plain", "--port=0", "--nodes=1", option)
 
 
-def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo, monkeypatch):
-    monkeypatch.setattr("raftnow.tools.demo.running_demo.ANSWER_S", WAIT_S)
+def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
     assert is_running(demo.cluster.path)
     with Demo(3, file=demo.cluster.path) as second:
         assert second.cluster.path.name == "cluster-%d.toml" % second.cluster.port

@@ -10,11 +10,21 @@ It contains neither locks nor ephemeral keys, and a restore leaves those alone.
 import json
 import time
 
+from raftnow.firmware.config import Config
 from raftnow.firmware.store.encoding import encode_value
-from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.files import open_private, read_text
+from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.store_text import change_text, ephemeral_owners, store_of, to_json
+from raftnow.host_ui.client.store_text import (
+    change_text,
+    ephemeral_owners,
+    key_text,
+    store_of,
+    to_json,
+)
+from raftnow.raft.message import COMMITTED
 from raftnow.tools.boards import BoardError
 
 READ_S = 10
@@ -82,14 +92,52 @@ def read(link):
         LinkError: The cluster is unreachable or has no leader.
         BoardError: All READS attempts failed.
     """
+    index, store = _read_store(link)
+    return index, _durable_values(store)
+
+
+def _read_store(link: Link) -> tuple[int, KeyValueStore]:
     for _ in range(READS):
         reading = link.read(link.wait_leader(READ_S), READ_S)
         if reading.values is not None:
-            ephemeral = ephemeral_owners(store_of(reading.mirror.snapshot()))
-            values = {key: value for key, value in reading.values.items() if key not in ephemeral}
-            return reading.applied_index, values
+            return reading.applied_index, store_of(reading.mirror.snapshot())
     text = "the store could not be read: %s"
     raise BoardError(text % reading.reason)
+
+
+def _durable_values(store: KeyValueStore) -> dict:
+    ephemeral = ephemeral_owners(store)
+    return {key: value for key, value in store.items() if key not in ephemeral}
+
+
+def plan(link: Link, cluster: ClusterConfig, wanted: dict) -> list[str]:
+    """Try a restore of `wanted` on a copy of the store, and return a description of each change.
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        BoardError: The store could not be read, or the cluster would reject a change.
+    """
+    _, present = _read_store(link)
+    key = min(wanted.keys() & ephemeral_owners(present).keys(), default=None)
+    if key is not None:
+        text = "%s is ephemeral in this cluster, so only its app can set it."
+        raise BoardError(text % key_text(key) + " Nothing was changed: remove it from the backup")
+    copy = Config(cluster.node_config(1)).new_state_machine()
+    try:
+        copy.restore(present.snapshot())
+    except ValueError:
+        text = "the store is larger than bytes_max in %s allows: use the cluster's own value"
+        raise BoardError(text % cluster.path) from None
+    todo = changes(_durable_values(present), wanted)
+    excess = sum(copy.apply(command) != COMMITTED for _, command in todo)
+    if excess:
+        text = (
+            "the backup does not fit: there is no space for %d of its %d values. The store holds %d"
+            " bytes in at most %d keys, including locks and ephemeral keys. Nothing was changed:"
+            " remove keys from the backup, or restore it to a new cluster with a larger bytes_max"
+        )
+        raise BoardError(text % (excess, len(wanted), copy.bytes_max, copy.keys_max))
+    return [description for description, _ in todo]
 
 
 def changes(present, wanted):
@@ -117,7 +165,7 @@ def changes(present, wanted):
 
 
 def restore(link, wanted, on_progress):
-    """Make the store equal to `wanted`, using ordinary writes.
+    """Make the store equal to `wanted`, using ordinary writes. Call `plan` first.
 
     Only differences are written, so an interrupted restore can be run again.
 

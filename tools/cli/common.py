@@ -12,17 +12,27 @@ from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.build import ROOT
-from raftnow.tools.connect import default_cluster_file, nearest_cluster_file
+from raftnow.tools.connect import nearest_cluster_file
+from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 
 
 def find_cluster(named: str) -> str:
-    """Return the path of the cluster file to use: `named`, or else the default one."""
+    """Return the path of the cluster file to use: `named`, the running demo's, or the nearest.
+
+    The demo has priority, so that experiments spare real boards. But an unattended script must not
+    change its target because somebody has opened the demo.
+    """
     if named:
         return named
-    path, nearest = default_cluster_file(), nearest_cluster_file()
-    if path != nearest and nearest.exists():
+    nearest = nearest_cluster_file()
+    if not is_running(CLUSTER_FILE):
+        return str(nearest)
+    if nearest.exists() and nearest != CLUSTER_FILE:
+        if not sys.stderr.isatty():
+            text = "a demo is running: add --cluster %s for it, or --cluster %s for your own boards"
+            fail(text % (CLUSTER_FILE, nearest))
         progress("using the running demo; for your own boards, add --cluster %s" % nearest)
-    return str(path)
+    return str(CLUSTER_FILE)
 
 
 ClusterFile = Annotated[

@@ -183,15 +183,16 @@ def restore(
 ):
     """Restore a backup. Shows the differences and asks first.
 
-    The cluster stays available. It is safe to interrupt this and run it again.
+    If the backup does not fit into the store, nothing is changed. The cluster
+    stays available. It is safe to interrupt this and run it again.
     """
     wanted = backups.load(file)
     with connect(cluster) as link:
-        changes = backups.changes(backups.read(link)[1], wanted)
+        changes = backups.plan(link, ClusterConfig.load(cluster), wanted)
         if not changes:
             progress("nothing to restore: the store has these values already")
             return
-        for text, _ in changes[:SHOWN]:
+        for text in changes[:SHOWN]:
             progress(text)
         if len(changes) > SHOWN:
             progress("... and %d more" % (len(changes) - SHOWN))

@@ -20,7 +20,7 @@ from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.demo.app_output import AppOutput
 from raftnow.tools.demo.collector import SimulatedCollector
-from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running
+from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running, mark_running
 from raftnow.tools.demo.world import LiveWorld
 from raftnow.tools.sim.world import mac_of
 
@@ -90,6 +90,7 @@ class Demo:
         self.world.own_app = app or {}
         file.parent.mkdir(parents=True, exist_ok=True)
         self.cluster.save(file)
+        self._mark = mark_running(file)
         self._collector = SimulatedCollector(self.cluster, self.world, self._udp)
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._live, daemon=True, name="simulated nodes")
@@ -102,6 +103,7 @@ class Demo:
         self._ended.set()
         self._thread.join()
         self._udp.close()
+        self._mark.close()
 
     def _live(self):
         while not self._ended.is_set():

@@ -1,32 +1,48 @@
-"""Detection of a running demo, and the paths of its files, for commands that connect to it."""
+"""Detection of a running demo, and the paths of its files, for commands that connect to it.
 
-import socket
+A demo locks a file beside its cluster file. The operating system releases that lock however the
+process ends, and it does not depend on how fast the demo answers.
+"""
+
+import sys
 from pathlib import Path
+from typing import BinaryIO
 
-from raftnow.collector import protocol
-from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.raft.auth import cluster_hash
 from raftnow.tools.build import DATA
 
 CLUSTER_FILE = DATA / "demo" / "cluster.toml"
 RECORDINGS = DATA / "recordings"
 HOST = "127.0.0.1"
-ANSWER_S = 1
 
 
 class DemoError(UserError):
     """The demo cannot run. The message says what to do."""
 
 
+def mark_running(cluster_file: Path) -> BinaryIO:
+    """Make `is_running(cluster_file)` true, until the returned file is closed."""
+    mark = cluster_file.with_suffix(".lock").open("wb")
+    if sys.platform != "win32":
+        import fcntl
+
+        fcntl.flock(mark, fcntl.LOCK_EX)
+    return mark
+
+
 def is_running(cluster_file: Path) -> bool:
-    """Return whether a demo answers at the address in `cluster_file`."""
+    """Return whether the demo of `cluster_file` is running, even if it is busy or suspended."""
+    path = cluster_file.with_suffix(".lock")
     try:
-        cluster = ClusterConfig.load(cluster_file)
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            probe.settimeout(ANSWER_S)
-            probe.connect((cluster.host, cluster.port))
-            probe.send(protocol.find(cluster_hash(cluster.network_name), bytes(protocol.NAME_SIZE)))
-            return protocol.kind_of(probe.recv(protocol.DATAGRAM_MAX)) == protocol.PROVE
-    except (ClusterError, OSError):  # there is no such file, or nothing answers at the port
+        if sys.platform == "win32":
+            path.unlink()  # Windows does not delete a file that is open
+        else:
+            import fcntl
+
+            with path.open("rb") as mark:
+                fcntl.flock(mark, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except FileNotFoundError:
         return False
+    except (BlockingIOError, PermissionError):
+        return True
+    return False
