@@ -19,7 +19,7 @@ def with_field(metadata: tuple[int, ...], field: int, value: int) -> tuple[int, 
     Args:
         metadata: The present metadata.
         field: Position of the field.
-        value: Its new value (u32).
+        value: Its new value, below 2**30.
 
     Returns:
         The argument for `Raft.propose_metadata`.

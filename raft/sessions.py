@@ -3,7 +3,7 @@
     open       client name: src u8, incarnation u16, epoch u32
     commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
     fence      field u8, value u32; present if bit 0x80 of `waiting` is set
-    metadata   five fields of u32, initially 0
+    metadata   five fields of u32 below 2**30, initially 0
     snapshot   metadata, then per session, oldest first: id u32, client name, oldest u32, used u32,
                count u8, then that many results from number `oldest` on
     result     code u8 (0: not applied yet), index u32, output i32
@@ -67,6 +67,11 @@ def client_name(src: int, incarnation: int, epoch: int) -> bytes:
 def metadata_entry(metadata: tuple[int, ...]) -> bytes:
     """Encode the data of a METADATA entry, which replaces all five fields."""
     return pack("<5I", *metadata)
+
+
+def _is_metadata(data: "Buffer") -> bool:
+    """Return True if `data` begins with five fields that are small enough for a frame."""
+    return len(data) >= _METADATA_SIZE and max(unpack_from("<5I", data)) < COUNTER_LIMIT
 
 
 def metadata_fence(field: int, value: int) -> bytes:
@@ -164,7 +169,7 @@ class Sessions:
             return self.state_machine.apply(data)
         if kind == OPEN_SESSION:
             return self._begin(index, data)
-        if kind == METADATA and len(data) == _METADATA_SIZE:
+        if kind == METADATA and len(data) == _METADATA_SIZE and _is_metadata(data):
             self.metadata = unpack("<5I", data)
         if kind != SESSION_COMMAND:
             return None
@@ -264,8 +269,8 @@ class Sessions:
         Raises:
             ValueError: Either argument is malformed. Nothing is changed.
         """
-        if len(data) < _METADATA_SIZE:
-            raise ValueError("invalid session table: too short")
+        if not _is_metadata(data):
+            raise ValueError("invalid session table: too short, or invalid cluster metadata")
         starts, at = [], _METADATA_SIZE
         while at < len(data):
             count = data[at + _RECORD - 1] if at + _RECORD <= len(data) else 0

@@ -112,7 +112,7 @@ class Channels:
             return
         self._index = raft.applied_index
         channel = raft.sessions.metadata[metadata.CHANNEL]
-        if not channel or channel == self.home:
+        if not 1 <= channel <= CHANNELS or channel == self.home:
             self._next = 0
         elif channel != self._next:
             self._next = channel

@@ -86,7 +86,8 @@ class Relay:
     def inspect(self, length: int, now_ms: int) -> bool:
         """Examine the header of the frame in the radio's buffer, and clear its bit COPY.
 
-        Anybody can forge a header, but that only makes this node verify a tag.
+        Anybody can forge a header. That only makes this node verify a tag, or shifts the time at
+        which a node without a leader chooses its relay node, by at most `quorum_ms`.
 
         Returns:
             False if the frame is a copy of one that this node has already sent or accepted.
@@ -106,10 +107,8 @@ class Relay:
                 return False
         elif self.alert_ms > now_ms:
             return True
-        else:
-            sender = frame[4] | frame[6] << 8 | frame[7] << 16
-            if sender in raft.configuration.voters:
-                self._in_range |= 1 << raft.configuration.voters.index(sender)
+        elif now_ms < self._nearby_until_ms:
+            self.is_needed = self._census_bit(frame[4] | frame[6] << 8 | frame[7] << 16) > 0
         if raft.id in self.relays:
             self.is_needed = True
         elif frame[1] == codes.ACK and frame[5] != raft.id and self._is_enabled:
@@ -117,7 +116,7 @@ class Relay:
                 # Time the silence from the first ack, so that a slow election starts no relay.
                 self._choose_ms = now_ms + raft.settings.election_max_ms
                 self._is_leader_near = False
-            self.is_needed = now_ms >= self._choose_ms and now_ms >= self._retry_ms
+            self.is_needed |= now_ms >= self._choose_ms and now_ms >= self._retry_ms
         elif frame[1] == codes.APPEND and not (self.is_copy or self._is_leader_near):
             # If this frame is not accepted, the handshake with the leader is probably under way.
             self._is_leader_near = True
@@ -129,6 +128,8 @@ class Relay:
         """Handle `message`, which is authentic and fresh, and is still in the radio's buffer."""
         raft = self._replica.raft
         kind = message.type
+        if not self.is_copy:
+            self._in_range |= self._census_bit(message.sender)
         if kind == codes.RELAY_REQUEST:
             self._on_request(message.via, now_ms)
         if raft.id in self.relays and kind != codes.VOTE_REQUEST and kind != codes.VOTE:
@@ -246,6 +247,11 @@ class Relay:
         self._ask_ms = now_ms + _ASK_BEATS * raft.settings.heartbeat_ms
         raft.outbox.add(codes.RELAY_REQUEST, codes.EVERYONE, raft.term).via = self.via
         self._on_request(self.via, now_ms)
+
+    def _census_bit(self, sender: int) -> int:
+        """Return the bit of `sender` in `_in_range`, or 0 if that is set or it is not a voter."""
+        voters = self._replica.raft.configuration.voters
+        return 1 << voters.index(sender) & ~self._in_range if sender in voters else 0
 
     def _end_census(self, is_valid: bool, now_ms: int) -> None:
         """Decide whether the voters in range could elect this node, and begin to count anew."""

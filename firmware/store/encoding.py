@@ -33,11 +33,13 @@ if TYPE_CHECKING:
 
 KEY_MAX_BYTES = const(32)
 VALUE_MAX_BYTES = const(128)
+LEASE_SIZE = const(12)
 RESERVED = LOCK = b"\xf8"
 OWNER_OF = b"\xf9"
 ABSENT = b"\xff"
 
 _RECORD_MAX = const(4 + KEY_MAX_BYTES + VALUE_MAX_BYTES)
+_RESERVED_BYTE = const(0xF8)
 _ZERO = const(129)
 _SMALL_MAX = const(100)
 _FALSE = const(250)
@@ -176,6 +178,16 @@ def key_end(data: "Bytes", at: int) -> int:
     raise ValueError("malformed key at byte %d" % at)
 
 
+def is_string(value: "Bytes") -> bool:
+    """Return True for an encoded string. One from a faulty snapshot may not be UTF-8."""
+    return value[0] < _ZERO
+
+
+def is_lease(value: "Bytes") -> bool:
+    """Return True if the encoded `value` has the form of a key lease."""
+    return len(value) == 2 + LEASE_SIZE and value[0] == _BYTES and value[1] == LEASE_SIZE
+
+
 def key_at(data: "Bytes", at: int) -> bytes:
     """Return the encoded key of the well-formed record at offset `at`."""
     return bytes(data[at + 1 : at + 1 + data[at]])
@@ -184,10 +196,10 @@ def key_at(data: "Bytes", at: int) -> bytes:
 def record_sizes(parts: "Sequence[Bytes]") -> bytearray:
     """Return the size of each record in the concatenation of `parts`.
 
-    It reads only the lengths, because `key_end` and `value_end` are slow on a chip.
+    Except in leases, it reads only the lengths: `key_end` and `value_end` are slow on a chip.
 
     Raises:
-        ValueError: A record is too long, or the last one is incomplete.
+        ValueError: A record is too long, the last one is incomplete, or a lease is malformed.
     """
     sizes = bytearray()
     append = sizes.append
@@ -208,6 +220,8 @@ def record_sizes(parts: "Sequence[Bytes]") -> bytearray:
                 end += 1 + data[end] if end < size else 1
             if end > size or end - at > _RECORD_MAX:
                 break
+            if data[at + 1] >= _RESERVED_BYTE and not is_lease(data[key_end(data, at) : end]):
+                raise ValueError("record %d is not a lease" % len(sizes))
             append(end - at)
             at = end
         rest = data[at:]
@@ -234,7 +248,7 @@ def _as_integer(data: "Bytes") -> int | None:
     if data[0] == _FLOAT:
         value = unpack_from("<f", data, 1)[0]
         return None if value % 1 else int(value)
-    value = decode_value(data)
+    value = None if is_string(data) else decode_value(data)
     return int(value) if isinstance(value, (int, bool)) else None
 
 

@@ -27,6 +27,7 @@ from struct import pack
 from raftnow.firmware.store.change_log import ChangeLog
 from raftnow.firmware.store.encoding import (
     ABSENT,
+    LEASE_SIZE,
     LOCK,
     OWNER_OF,
     RESERVED,
@@ -36,6 +37,8 @@ from raftnow.firmware.store.encoding import (
     encode_key,
     encode_prefix,
     encode_value,
+    is_lease,
+    is_string,
     key_at,
     key_end,
     record_sizes,
@@ -67,7 +70,6 @@ EXPECT = const(3)
 AS_OWNER = const(4)
 AS_EPHEMERAL = const(5)
 
-LEASE_SIZE = const(12)
 OWNER_SIZE = const(3)  # a lease begins with the identity of its node
 
 BYTES_MAX = const(4500)  # 281 keys of ten letters, each with any integer
@@ -198,16 +200,12 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
                 return None
             if key >= RESERVED and op != EXPECT:
                 is_swap = len(clauses) == 1 and clauses[0][1] == key and at == size
-                if not is_swap or value != ABSENT and not _is_lease(value):
+                if not is_swap or value != ABSENT and not is_lease(value):
                     return None
             clauses.append((op, key, value))
     except (IndexError, ValueError):
         return None
     return clauses or None
-
-
-def _is_lease(value: "bytes | bytearray") -> bool:
-    return value == encode_value(bytes(value[-LEASE_SIZE:])) and len(value) == 2 + LEASE_SIZE
 
 
 class KeyValueStore:
@@ -296,14 +294,12 @@ class KeyValueStore:
 
     def leases(self) -> dict[bytes, bytes]:
         """Return {encoded key: lease} of all locks and ephemeral keys."""
-        records, at, found = bytes(self.lease_records()), 0, {}
-        while at < len(records):
-            key = key_at(records, at)
-            middle = at + 1 + len(key)
-            end = value_end(records, middle)
-            if _is_lease(records[middle:end]):
-                found[key] = records[end - LEASE_SIZE : end]
-            at = end
+        (position, at), found = self._find(RESERVED), {}
+        for size in self._sizes[position:]:
+            key = key_at(self.buffer, at)
+            at += size
+            if key >= RESERVED:  # a faulty snapshot may be unsorted
+                found[key] = bytes(self.buffer[at - LEASE_SIZE : at])
         return found
 
     @property
@@ -346,6 +342,8 @@ class KeyValueStore:
                     return NOT_HELD if key[0] == LOCK[0] and value != ABSENT else MISMATCH
                 continue
             if op == ADD:
+                if is_string(present):
+                    return NOT_AN_INTEGER
                 total = 0 if present == ABSENT else decode_value(present)
                 delta = decode_value(value)
                 if type(total) is not int or type(delta) is not int:
@@ -378,7 +376,10 @@ class KeyValueStore:
         if not size or not record:
             return True
         skip = 1 + record[0]
-        return type(decode_value(record, skip)) is not type(decode_value(self.buffer, at + skip))
+        old, new = self.buffer[at + skip : at + size], record[skip:]
+        if is_string(old):
+            return not is_string(new)
+        return type(decode_value(new)) is not type(decode_value(old))
 
     def _add_lease_clauses(self, command: bytes, clauses: "list[tuple[int, bytes, bytes]]") -> bool:
         """Append the clauses that keep ephemeral keys and their leases together.
@@ -455,8 +456,9 @@ class KeyValueStore:
     def restore(self, *parts: "Buffer") -> None:
         """Replace the contents with a snapshot, which may be split anywhere.
 
-        Only the framing is checked. A store accepts nothing but valid keys and values, and its
-        snapshot arrives with a checksum. To check them again would take a chip 100 ms.
+        Only the framing and the leases are checked. A store accepts nothing but valid keys and
+        values, and its snapshot arrives with a checksum. To check them again would take a chip
+        100 ms. So `apply` and `leases`, which run at every boot, must not rely on that.
 
         Raises:
             ValueError: The data is malformed or exceeds the capacity. The store is unchanged.

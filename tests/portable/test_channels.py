@@ -1,6 +1,7 @@
 """Channel scanning: when a node visits other channels, and which answers make it switch."""
 
 from raftnow.firmware.membership.peers import echo
+from raftnow.firmware.metadata import CHANNEL, with_field
 from raftnow.firmware.radio.channels import Channels
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft.core import Raft
@@ -177,3 +178,14 @@ def test_replayed_collector_frames_do_not_stop_the_scan():
             looks += node.channel != 1
         node.channels.on_frame(calls[-1], node.now)
     assert looks > 100
+
+
+def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
+    """The node would save it, and then fail to start its radio at every boot."""
+    for channel, kept in ((200, []), (13, [13])):
+        node = ChannelNode()
+        raft = node.raft
+        raft.leader, raft.is_current = 2, lambda: True
+        raft.sessions.metadata = with_field(raft.sessions.metadata, CHANNEL, channel)
+        node.run(1000)
+        assert node.kept == kept

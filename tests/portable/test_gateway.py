@@ -14,11 +14,10 @@ from raftnow.firmware.gateway.gateway import (
 )
 from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.firmware.replica import Replica
-from raftnow.firmware.store.encoding import OWNER_OF, RESERVED
+from raftnow.firmware.store.encoding import LEASE_SIZE, OWNER_OF, RESERVED
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
     AS_OWNER,
-    LEASE_SIZE,
     KeyValueStore,
     delete_command,
     set_command,

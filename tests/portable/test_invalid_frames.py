@@ -1,6 +1,16 @@
 """Frame validation rule: frames that no correct member can send are ignored; logs are bounded."""
 
-from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.encoding import LOCK
+from raftnow.firmware.store.kvstore import (
+    AS_EPHEMERAL,
+    KeyValueStore,
+    add_command,
+    cas_command,
+    parse,
+    set_command,
+    swap_command,
+    with_header,
+)
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -14,7 +24,9 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.network import Network, make_message, with_leader
+from raftnow.tools.sim.rng import Rng
+from tests.portable.network import Network, holding, make_message, with_leader
+from tests.portable.testbed import bootstrapped
 
 
 def written():
@@ -140,3 +152,42 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
     network.elect(2)
     assert network[2].role == LEADER and network[2].commit_index == network[2].log.last_index
     assert network[1].role == FOLLOWER and network[1].log.last_index == network[2].log.last_index
+
+
+def test_snapshot_with_a_malformed_lease_is_not_installed():
+    """Once it is in the journal, the node would crash at every boot."""
+    lease = b"\xfd\x0c" + bytes(12)
+    valid = b"\x02\xf8k" + lease
+    for record in (valid, b"\x02\xf8k\xe6", b"\x02\xf8k\x81", b"\x02\xfak" + lease):
+        testbed = bootstrapped()
+        leader, follower = testbed.leader(), testbed[testbed.other_than()]
+        follower.off()
+        for value in range(20):
+            testbed.write(value)
+        store = leader.driver.state_machine
+        store.snapshot_view = lambda store=store, record=record: store.buffer + record
+        follower.boot()
+        testbed.run(1000)
+        assert (follower.values.get("0") == 19) == (record == valid), record
+
+
+def test_no_snapshot_that_a_store_accepts_makes_its_commands_or_leases_raise():
+    rng, lease = Rng(1), bytes(12)
+    good = holding({"a": "on", "b": 1.5, "c": b"x", "d": 1000})
+    good.apply(with_header(AS_EPHEMERAL, lease, set_command("e", "é")))
+    good.apply(swap_command(LOCK + b"k", None, lease))
+    for _ in range(500):
+        data, store = bytearray(good.snapshot()), KeyValueStore(200)
+        for _ in range(2):
+            data[rng.below(len(data))] = rng.pick((0, 1, 2, 0xC3, 0xE6, 0xF8, 0xFD, 0xFF))
+        try:
+            store.restore(bytes(data))
+        except ValueError:
+            continue
+        store.on_reshape = lambda key: None
+        for key, held in store.leases().items():
+            assert parse(swap_command(key, held, None)), "it could never expire"
+        for key in "abcde":
+            store.apply(add_command(key, 1))
+            store.apply(cas_command(key, 1, 2))
+            store.apply(set_command(key, 2))

@@ -2,6 +2,8 @@
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy
+from raftnow.raft.message import COUNTER_LIMIT
+from raftnow.raft.sessions import metadata_entry
 from raftnow.raft.settings import Settings
 from tests.portable.network import raises, with_leader
 
@@ -75,3 +77,12 @@ def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
     assert network[3].sessions.metadata == FIRST and not network[3].is_current()
     network.run_heartbeats(1)
     assert metadata_of(network) == [SECOND] * 3 and network[3].is_current()
+
+
+def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
+    """A node would crash whenever it names that app in a frame, also after a restart."""
+    network, too_large = with_leader(), (6, COUNTER_LIMIT, 0, 0, 0)
+    commit_metadata(network, 1, FIRST)
+    commit_metadata(network, 1, too_large)
+    assert metadata_of(network) == [FIRST] * 3
+    raises(ValueError, network[2].sessions.restore, metadata_entry(too_large), ())

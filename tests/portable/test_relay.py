@@ -1,7 +1,7 @@
 """The guards of relaying, also on MicroPython. Topologies are tested in tests/sim/test_relay.py."""
 
 from raftnow.firmware.radio.relay import COPY
-from raftnow.raft.message import APPEND, RELAY_REQUEST, VOTE_REQUEST
+from raftnow.raft.message import APPEND, HELLO, OUT_OF_RANGE, RELAY_REQUEST, VOTE_REQUEST
 from tests.portable.testbed import bootstrapped, running
 
 
@@ -57,6 +57,17 @@ def test_leadership_is_not_transferred_to_a_node_without_a_majority_in_range():
     except ValueError:
         testbed[leader].raft.transfer(middle)
     assert testbed[leader].raft.transfer_to & 0xFF == middle
+
+
+def test_forged_headers_do_not_put_a_majority_in_range():
+    testbed = bootstrapped(5)
+    far = testbed.other_than()
+    middle = testbed.other_than(far)
+    others = [number for number in testbed.nodes if number not in (middle, far)]
+    forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]
+    testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
+    testbed.deliver_to(far, *forged * 50)
+    assert testbed[far].driver.relay.ack_flags == OUT_OF_RANGE
 
 
 def test_nobody_asks_if_relaying_is_disabled():

@@ -24,13 +24,12 @@ from math import inf
 from operator import attrgetter
 from typing import Any
 
-from raftnow.firmware.store.encoding import LOCK, OWNER_OF, encode_value
+from raftnow.firmware.store.encoding import LEASE_SIZE, LOCK, OWNER_OF, encode_value
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
     AS_OWNER,
     BYTES_MAX,
     BYTES_PER_KEY,
-    LEASE_SIZE,
     OWNER_SIZE,
 )
 from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_command
