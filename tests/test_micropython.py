@@ -1,10 +1,10 @@
-"""The portable tests, run on a host build of MicroPython."""
+"""The portable tests, run on a host build of MicroPython against the source as it is built."""
 
 import subprocess
 
 import pytest
 
-from raftnow.tools.build import ROOT, modules
+from raftnow.tools.build import ROOT, inlined_sources, modules
 from rigs.interpreter import micropython
 from tests.marks import slow_except
 
@@ -14,23 +14,42 @@ MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py")
 SLOW = {"test_epochs", "test_gateway", "test_gateway_faults", "test_peers"}
 
 
-def run_portable(*names):
+@pytest.fixture(scope="module")
+def built(tmp_path_factory):
+    """A folder with the tests, and with the board code after its constants have been inlined."""
+    folder = tmp_path_factory.mktemp("built")
+    for name, source in inlined_sources().items():
+        path = folder / name[1:]
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(source)
+    (folder / "tests").symlink_to(ROOT / "tests")
+    (folder / "raftnow" / "tools").symlink_to(ROOT / "tools")
+    return folder
+
+
+def run_portable(folder, *names):
     # The default of 2 MB is too small for tests with whole flash chips in memory.
     heap = ("-X", "heapsize=16M")
     command = micropython(*heap, "tests/portable/run.py", *names)
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
 @pytest.mark.parametrize("module", slow_except(set(MODULES) - SLOW, MODULES))
-def test_on_micropython(module):
-    done = run_portable(module)
+def test_on_micropython(module, built):
+    done = run_portable(built, module)
     assert done.returncode == 0, done.stdout + done.stderr
     text = (ROOT / "tests" / "portable" / (module + ".py")).read_text()
     assert f"{text.count(chr(10) + 'def test_')} passed, 0 failed" in done.stdout
 
 
+def test_source_also_runs_as_it_is_written():
+    """A custom firmware freezes it in that form (manifest.py)."""
+    done = run_portable(ROOT, "test_cluster")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_a_failure_is_noticed():
-    done = run_portable("network")
+    done = run_portable(ROOT, "network")
     assert done.returncode == 1 and "0 passed, 0 failed" in done.stdout
 
 

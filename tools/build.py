@@ -7,6 +7,7 @@ import hashlib
 import pathlib
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from types import SimpleNamespace
 
 import platformdirs
@@ -94,6 +95,9 @@ def inlined_sources(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
 
     Each global name costs a node 9 bytes of heap, and MicroPython folds `const` only within one
     module. Private and imported constants lose their names here. Line numbers do not change.
+
+    Raises:
+        ValueError: An inlined name is also a variable, an argument or the like.
     """
     sources = tuple((path, file.read_bytes()) for path, file in firmware_files(root).items())
     return dict(_inlined(sources))
@@ -125,6 +129,8 @@ def _inlined(sources: tuple[tuple[str, bytes], ...]) -> dict[str, bytes]:
                     found |= {name: value} if isinstance(value, _LITERALS) else {}
         return found
 
+    for path, tree in trees.items():
+        _check_names(path, tree, constants(path))
     return {
         path: _inline(source, trees[path], constants(path)) if path in trees else source
         for path, source in sources
@@ -137,6 +143,48 @@ def _defined_constant(node: ast.AST) -> str | None:
         case ast.Assign(targets=[ast.Name(id=name)]) if name.isupper():
             return name
     return None
+
+
+def _bindings(scope: ast.AST) -> Iterator[tuple[str, int]]:
+    """Yield (name, line) of each binding in `scope`, including nested scopes and `module.NAME`."""
+    for node in ast.walk(scope):
+        match node:
+            case ast.Name(ctx=ast.Store() | ast.Del()):
+                yield node.id, node.lineno
+            case ast.Attribute(value=ast.Name(id=module), ctx=ast.Store() | ast.Del()):
+                yield "%s.%s" % (module, node.attr), node.lineno
+            case ast.arg():
+                yield node.arg, node.lineno
+            case ast.alias():
+                yield node.asname or node.name, node.lineno
+            case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef() | ast.ExceptHandler():
+                yield node.name or "", node.lineno
+
+
+def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
+    """Raise ValueError if a name in `constants` has a second meaning: `_inline` ignores scopes."""
+    inlined = {name for name, value in constants.items() if isinstance(value, _LITERALS)}
+    modules = {name for name, value in constants.items() if isinstance(value, SimpleNamespace)}
+    for module in modules:
+        inlined |= {module + "." + name for name in vars(constants[module]) if name.isupper()}
+    undefined = set(constants)
+    for statement in tree.body:
+        is_definition = isinstance(statement, ast.ImportFrom) or _defined_constant(statement)
+        for name, line in _bindings(statement):
+            if is_definition and name in undefined:
+                undefined.remove(name)
+                continue
+            # A variable may have the name of a module, unless it is used like that module.
+            uses = _attributes(statement, name) if name in modules else set()
+            for clash in inlined & {name, *uses}:
+                text = "%s, line %d: %s is inlined as a constant, so it cannot be bound here"
+                raise ValueError(text % (path[1:], line, clash) + ": choose another name")
+
+
+def _attributes(scope: ast.AST, name: str) -> set[str]:
+    """Return each `name.attribute` that occurs in `scope`."""
+    found = (ast.unparse(node) for node in ast.walk(scope) if isinstance(node, ast.Attribute))
+    return {text for text in found if text.startswith(name + ".")}
 
 
 def _inline(source: bytes, tree: ast.Module, constants: dict) -> bytes:

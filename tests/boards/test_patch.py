@@ -61,6 +61,28 @@ def test_constants_are_inlined_without_moving_a_line(root):
 
 
 @pytest.mark.parametrize(
+    "source",
+    [
+        "N = 5\ndef f(N): return N",
+        "N = 5\nx = [N for N in (1, 2)]",
+        "N = 5\nx = N\nN = 6",
+        "N = 5\ndef f():\n    global N\n    N += 1",
+        "N = 5\nclass C:\n    N = 6\n    M = N",
+        "from raftnow.a import N\ndef f():\n    from math import pi as N\n    return N",
+        "from raftnow import a\ndef f(a): return a.N",
+        "from raftnow import a\na.N = 6",
+    ],
+)
+def test_build_fails_if_an_inlined_name_has_another_meaning(tmp_path, monkeypatch, source):
+    (tmp_path / "a.py").write_text("N = 5\n")
+    (tmp_path / "b.py").write_text(source)
+    files = {"/raftnow/" + path.name: path for path in tmp_path.iterdir()}
+    monkeypatch.setattr(build, "firmware_files", lambda root: files)
+    with pytest.raises(ValueError, match=r"raftnow/b.py, line \d: (a\.)?N is inlined"):
+        build.inlined_sources()
+
+
+@pytest.mark.parametrize(
     "path",
     ["boot.py", "firmware/main.py", "firmware/health/supervisor.py", "firmware/apps/patches.py"]
     + ["firmware/apps/app_files.py", "raft/wire.py", "collector/main.py"],
