@@ -153,6 +153,30 @@ def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
     assert "holds a string" not in raftnow("set", "light", "0")[1]
 
 
+@pytest.mark.parametrize(
+    "text, value",
+    [('"0123"', "0123"), ('"true"', "true"), ('"hex:01"', "hex:01"), ('"-h"', "-h"), ("", "")]
+    + [(r'"\"a\u0000\""', '"a\0"'), ('"', '"'), ("-7", -7), ("7.0", 7.0), ("hex:", b"")],
+)
+def test_every_value_can_be_set(garden, text, value):
+    for _ in ("a new key", "an existing key"):
+        code, output = raftnow("set", "pin", text, "--cluster", "cluster.toml")
+        assert code == 0 and repr(garden.world.stores()[1]["pin"]) == repr(value), output
+
+
+def test_leading_zero_is_not_dropped_from_a_new_key(garden):
+    code, output = raftnow("set", "pin", "0123", "--cluster", "cluster.toml")
+    assert code == 1 and '"0123"' in output and "pin" not in garden.world.stores()[1]
+
+
+def test_text_files_have_an_encoding():
+    """The default on Windows is a code page that lacks most characters."""
+    lacking = r"\.read_text\(\)|\.write_text\((?!.*utf-8)"
+    for folder in ("host_ui", "tools"):
+        for path in (ROOT / folder).rglob("*.py"):
+            assert not re.search(lacking, path.read_text("utf-8")), path
+
+
 ESCAPE = "\x1b]0;mine\x07\x9b2J"  # sets the terminal's title, and clears the screen
 
 
@@ -187,14 +211,20 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
         assert "mine" in said and all(map(str.isprintable, said.splitlines())), (words, said)
 
 
-def test_output_survives_a_legacy_code_page(tmp_path):
+def test_output_survives_a_legacy_code_page(garden, tmp_path):
     """Redirected output on Windows before Python 3.15 uses a code page that lacks ✔."""
     record = tmp_path / "one.raftlog"
-    RecordingWriter(record, [header(1, 1)]).close()
+    raftnow("watch", "--seconds", "1", "--record", str(record), "--cluster", "cluster.toml")
     command = [sys.executable, "-m", "raftnow", "check", record]
     environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
-    assert done.returncode == 0 and "0 frames were checked" in done.stdout, done.stderr
+    assert done.returncode == 0 and "frames were checked" in done.stdout, done.stderr
+
+
+def test_check_of_a_recording_without_frames_fails(tmp_path):
+    RecordingWriter(tmp_path / "empty.raftlog", [header(1, 1)]).close()
+    code, output = raftnow("check", str(tmp_path / "empty.raftlog"))
+    assert code == 1 and "nothing was checked" in output and "✔" not in output
 
 
 def test_commands_print_only_with_the_safe_function():

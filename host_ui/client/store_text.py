@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 
 from raftnow.firmware.leases import owner_of
 from raftnow.firmware.store.encoding import LOCK, OWNER_OF, RESERVED, decode_value, encode_key
@@ -176,6 +177,7 @@ def read_key(text: str) -> Key:
 def read_values(what: str, present: Value, *texts: str) -> list[Value]:
     """Parse the operands of a write from text, by the rule of firmware.store.text.
 
+    Text in double quotes is a string, with the escapes of JSON, whatever it looks like otherwise.
     In a cas, "nothing" stands for a missing key, unless the key holds a string.
 
     Args:
@@ -184,7 +186,7 @@ def read_values(what: str, present: Value, *texts: str) -> list[Value]:
         texts: The value, preceded by the expected value for a cas.
 
     Raises:
-        ValueError: An operand cannot be converted to the required type.
+        ValueError: An operand is ambiguous, or cannot be converted to the required type.
     """
     names = ("expected value", "value")[-len(texts) :]
     return [_read(what, present, *one) for one in zip(names, texts, strict=False)]
@@ -198,10 +200,30 @@ def _read(what: str, present: Value, name: str, text: str) -> Value:
         raise ValueError("%s must be an integer, not “%s”" % (name, text))
     if what == "cas" and text == _NOTHING and not isinstance(present, str):
         return None
+    if present is None and re.fullmatch(r"0[0-9]+", text):
+        advice = 'write %d for an integer, or "%s" with the quotes for a string' % (int(text), text)
+        raise ValueError("%s “%s” is ambiguous: %s" % (name, text, advice))
+    if isinstance(present, str | None) and (string := _unquoted(text)) is not None:
+        return string
     try:
         return parse_text(text, present)
     except ValueError as error:
         raise ValueError("%s “%s” %s" % (name, text, error)) from None
+
+
+def _unquoted(text: str) -> str | None:
+    """Return the string that `text` spells in double quotes, or None if it is not of that form."""
+    with contextlib.suppress(ValueError):
+        if text[:1] == text[-1:] == '"':
+            return json.loads(text)
+    return None
+
+
+def editable_text(value: Value) -> str:
+    """Format a value for an input field, so that `read_values` gives it back for the same key."""
+    assert value is not None
+    is_ambiguous = isinstance(value, str) and (not value or _unquoted(value) is not None)
+    return json.dumps(value, ensure_ascii=False) if is_ambiguous else format_text(value)
 
 
 def value_text(value: Value) -> str:

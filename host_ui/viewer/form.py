@@ -56,7 +56,7 @@ class Form(QWidget):
         self.key = self._field("key", "goal", "An integer, or a name of at most 32 bytes.")
         tip = "If the current value differs, nothing changes. To expect no value, type: nothing"
         self.expected = self._field("if it is", "20", tip)
-        tip = "Such as 34, 21.5, true, hex:01ff or a string. A key keeps its type."
+        tip = 'Such as 34, 21.5, true, hex:01ff, a string, or "0123". A key keeps its type.'
         self.value = self._field("value", "21", tip)
         tip = "The node that forwards the write to the leader. Leave it empty for any node."
         self.node = self._field("node", "any", tip)

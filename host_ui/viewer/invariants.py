@@ -36,11 +36,9 @@ class InvariantBanner(Banner):
     def refresh(self) -> None:
         """Update the banner and the summary button for the displayed time."""
         checker = self._player.model.checker
-        text = (
-            f"✘ violated: {', '.join(checker.broken)}"
-            if checker.broken
-            else "✔ Safety invariants hold"
-        )
+        text = "✔ Safety invariants hold" if checker.frames else "– Nothing is checked yet"
+        if checker.broken:
+            text = f"✘ violated: {', '.join(checker.broken)}"
         self.summary.setText(text)
         new = min(checker.alarm_count - self._seen, len(checker.alarms))
         # The first alarm is usually the cause of the others.
@@ -68,8 +66,12 @@ class InvariantBanner(Banner):
     def table(self) -> str:
         """Return an HTML table of all invariants and whether each holds."""
         checker, rows = self._player.model.checker, ""
+        holds = "✔" if checker.frames else "–"
         for name, invariant in PROPERTIES.items():
-            sign, text = "✘" if name in checker.broken else "✔", checker.broken.get(name, invariant)
+            sign, text = (
+                "✘" if name in checker.broken else holds,
+                checker.broken.get(name, invariant),
+            )
             rows += f"<tr><td>{sign}</td><td><b>{name}</b>&nbsp;</td><td>{escape(text)}</td></tr>"
         received = f"This host has checked {checker.frames} frames, and missed {checker.missed}."
         return f"<table cellpadding='2'>{rows}</table><p>{received}</p>"

@@ -2,12 +2,11 @@
 
 from collections.abc import Callable, Sequence
 
-from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
 from raftnow.host_ui.client.simulated import SimulationControl
-from raftnow.host_ui.client.store_text import read_key, read_values
+from raftnow.host_ui.client.store_text import editable_text, read_key, read_values
 from raftnow.host_ui.model.lessons import Lesson
 from raftnow.host_ui.model.log_table import log_table
 from raftnow.host_ui.model.model import Model
@@ -136,7 +135,7 @@ class Presenter:
         return [
             [
                 str(key),
-                format_text(newest[1][key]),
+                editable_text(newest[1][key]),
                 [node for node in model.node_ids() if model.differs(node, key, newest[1])],
                 model.label(owners[key]) if key in owners else None,
             ]

@@ -9,6 +9,7 @@ from raftnow.host_ui.client.store_text import (
     CHANGES,
     change_text,
     command_text,
+    editable_text,
     entry_text,
     key_text,
     parsed_command,
@@ -102,3 +103,8 @@ def test_control_characters_are_escaped():
     texts = [key_text(name), command_text(set_command(name, value))]
     for text in [*texts, change_text(name, value, "off"), value_text(value)]:
         assert text.isprintable() and ("lamp" in text or "mine" in text)
+
+
+@given(st.text('"\\ a0\0') | st.integers(-9, 9) | st.booleans() | st.binary(max_size=2))
+def test_value_in_an_input_field_is_read_back_unchanged(value):
+    assert repr(read_values("set", value, editable_text(value))) == repr([value])

@@ -1,6 +1,8 @@
 """Simulated nodes use a real MQTT broker."""
 
 import json
+import select
+import socket
 from functools import partial
 
 import pytest
@@ -10,10 +12,23 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.store_text import is_same
 from raftnow.raft.message import STALE
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.demo.gateway import gateway_settings_at
+from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.mqtt import Mosquitto, MqttUser
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
+
+
+def test_broker_connection_needs_no_select_poll(monkeypatch):
+    """Windows does not have it."""
+    monkeypatch.delattr(select, "poll")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        stream = SimulatedRouter(None).connect(*server.getsockname())
+        with server.accept()[0] as broker:
+            wait_until(stream.is_open)
+            assert stream.read() == b"" and stream.write(b"ping") == 4
+            broker.send(broker.recv(1))
+            wait_until(lambda: stream.read() == b"p")
+        stream.close()
 
 
 @pytest.mark.slow

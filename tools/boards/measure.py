@@ -43,7 +43,7 @@ def measure_board(port):
 
 
 def _compare_work(board: SerialBoard) -> dict:
-    board.run(pathlib.Path(probes.__file__).read_text())
+    board.run(pathlib.Path(probes.__file__).read_text("utf-8"))
     answer = _ask(board, "mhz(), work_us(attach)")
     if isinstance(answer, str):
         return {"processor time": answer}
@@ -106,7 +106,7 @@ def _prepare(board):
     if not identity.is_ours:
         text = "the board at %s does not have our firmware: run 'raftnow flash' first"
         raise BoardError(text % board.port)
-    board.run(CODE.read_text())
+    board.run(CODE.read_text("utf-8"))
     kind = identity.machine if identity.number is not None else "a virtual board"
     return {"board": kind, "MicroPython": _ask(board, "repr(os.uname().version)")}
 

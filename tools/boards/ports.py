@@ -47,7 +47,9 @@ def find():
 
 def _virtual(path):
     """Return the Port of a virtual board (see rigs/virtual/process.py)."""
-    return Port(str(path), chip=json.loads(path.with_name("settings.json").read_text())["mac"])
+    return Port(
+        str(path), chip=json.loads(path.with_name("settings.json").read_text("utf-8"))["mac"]
+    )
 
 
 def choose(named, want_all, cluster=""):

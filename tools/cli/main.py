@@ -119,7 +119,8 @@ def main() -> None:
         show_version()
         return
     try:
-        app([*words[1:], "--help"] if words[:1] == ["help"] else None)
+        # Without explicit arguments, Typer would expand *, ~ and %NAME% in values on Windows.
+        app([*words[1:], "--help"] if words[:1] == ["help"] else words)
     except UserError as error:
         from raftnow.tools.cli.common import fail
 

@@ -95,7 +95,12 @@ def set_value(
     node: Through = None,
     cluster: ClusterFile = "",
 ):
-    """Set a key to a value, on all nodes."""
+    """Set a key to a value, on all nodes.
+
+    A new key gets the type that the value looks like: 21, 21.5, true, hex:01ff,
+    or else a string. Double quotes make anything a string. Protect them from the
+    shell: raftnow set pin '"0123"'.
+    """
 
     async def write(store: Connection) -> None:
         present = await store.get(key)  # its type decides how the text is parsed

@@ -172,7 +172,7 @@ def import_viewer():
         return None
     except ImportError as error:
         text = "no window, because a library is missing (%s): on Debian, type 'sudo apt install %s'"
-        progress(text % (error, " ".join(QT_PACKAGES.read_text().split())))
+        progress(text % (error, " ".join(QT_PACKAGES.read_text("utf-8").split())))
         return None
     # Probe in a subprocess: with an unresponsive display, Qt aborts or hangs.
     probe = "from PyQt6.QtGui import QGuiApplication; QGuiApplication([])"
@@ -268,11 +268,13 @@ def replay(
 def check(file: Recording):
     """Check a recording against Raft's safety invariants.
 
-    The exit code is 0 if they hold, and 1 if one is violated.
+    The exit code is 0 if they hold, and 1 if one is violated or nothing was checked.
     """
     from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)
+    if not history.model.checker.frames:
+        fail("nothing was checked, because %s has no frame from a node: record it again" % file)
     echo("\n".join(invariant_report(history)))
     raise typer.Exit(history.model.alarms > 0)
 

@@ -1,11 +1,14 @@
 """MQTT gateway support for simulated nodes: infallible Wi-Fi, and a real broker."""
 
+import contextlib
+import select
 import socket
 from urllib.parse import urlsplit
 
 from raftnow.tools.demo.running_demo import DemoError
 
 _PORT = 1883
+_READ = 512  # bytes at a time, as on a board
 
 
 def gateway_settings(broker: str, port: int, **others) -> dict:
@@ -33,6 +36,36 @@ def gateway_settings_at(broker: str) -> dict:
     return gateway_settings(address, port, **user)
 
 
+class HostStream:
+    """A stand-in for firmware.gateway.mqtt.Stream, which needs `select.poll`. Windows lacks it."""
+
+    def __init__(self, host: str, port: int):
+        self._socket = socket.socket()
+        self._socket.setblocking(False)
+        self._socket.connect_ex((host, port))  # if this fails, so does the first read or write
+
+    def is_open(self) -> bool:
+        # Windows reports a failed connection attempt as an exceptional condition.
+        return any(select.select([], [self._socket], [self._socket], 0))
+
+    def read(self) -> bytes:
+        try:
+            data = self._socket.recv(_READ)
+        except BlockingIOError:
+            return b""
+        if not data:
+            raise OSError("closed by the peer")
+        return data
+
+    def write(self, data: bytes) -> int:
+        with contextlib.suppress(BlockingIOError):
+            return self._socket.send(data)
+        return 0
+
+    def close(self) -> None:
+        self._socket.close()
+
+
 class SimulatedRouter:
     """A stand-in for firmware.gateway.wifi.Router on a simulated `node`."""
 
@@ -56,6 +89,4 @@ class SimulatedRouter:
         self._is_connected = False
 
     def connect(self, host, port):
-        from raftnow.firmware.gateway.mqtt import Stream  # a browser has no sockets
-
-        return Stream(host, port)
+        return HostStream(host, port)

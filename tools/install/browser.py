@@ -80,7 +80,7 @@ class Installer:
 
     def open(self, text):
         """Load a cluster file from its content, `text`."""
-        FILE.write_text(text)
+        FILE.write_text(text, "utf-8")
         return _run_and_report(lambda: ClusterConfig.load(FILE))
 
     def install(self, role, gateway, source, name="", sleeps=False):
@@ -98,7 +98,7 @@ class Installer:
             cluster = ClusterConfig.load(FILE)
             cluster.gateway = json.loads(gateway)
             _validate_and_save(cluster)
-            APP_FILE.write_text(source)
+            APP_FILE.write_text(source, "utf-8")
             app = APP_FILE if source.strip() else None
             reporter = BrowserReporter()
             own = (name.strip() or None, False if sleeps else None) if role == flash.NODE else ()
@@ -128,7 +128,7 @@ def _run_and_report(do):
         cluster = ClusterConfig.load(FILE)
         boards = [vars(board) for board in cluster.boards]
         result |= {"name": cluster.name, "gateway": cluster.gateway, "boards": boards}
-        result["file"] = FILE.read_text()
+        result["file"] = FILE.read_text("utf-8")
     if Path(flash.SAVED).exists():
         result["saved"] = shutil.make_archive(flash.SAVED, "zip", flash.SAVED)
     return json.dumps(result)

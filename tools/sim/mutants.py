@@ -56,7 +56,7 @@ class Mutant:
         """
         texts = {}
         for file, old, new in self.changes:
-            text = texts.get(file) or (ROOT / file).read_text()
+            text = texts.get(file) or (ROOT / file).read_text("utf-8")
             if not old or text.count(old) != 1:
                 what = "mutant '%s': its old lines are %d times in %s, not once: copy them again"
                 what %= self.name, text.count(old), file

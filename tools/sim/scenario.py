@@ -101,7 +101,7 @@ class Scenario:
 
     def rewrite(self):
         """Update the expected output in the file. On ScenarioError, the file is unchanged."""
-        self.path.write_text(self.played())
+        self.path.write_text(self.played(), "utf-8", newline="\n")
 
     def frames_and_events(self):
         """Run the scenario and record it.

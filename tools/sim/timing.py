@@ -99,7 +99,7 @@ class Costs:
 @functools.cache
 def costs() -> Costs:
     """Return the table that `make costs` has written."""
-    table = json.loads(COSTS.read_text())
+    table = json.loads(COSTS.read_text("utf-8"))
     return Costs(table["work"], table["observed"], **table["policy"])
 
 
