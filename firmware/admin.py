@@ -16,6 +16,7 @@ APP_STATUS = const(5)  # firmware.apps.current
 GATEWAY_STATUS = const(6)  # firmware.gateway.gateway
 APP_CHUNKS = const(7)  # the APP_CHUNK of app `request` that starts at `offset`
 FIRMWARE = const(8)  # patch number and source hashes (firmware.apps.patches)
+CORRUPTION = const(9)  # u8: 1 if the store has diverged (firmware.corruption), otherwise 0
 
 # The operations that an ADMIN_REQUEST asks the leader to perform.
 ADMIN_TRANSFER = const(1)
@@ -27,7 +28,10 @@ ADMIN_RUN = const(6)
 ADMIN_FAILS = const(7)
 ADMIN_PATCH = const(8)
 ADMIN_GATEWAY_REPORT = const(9)
-ADMIN_RESTART = const(10)  # handled by any node, not only the leader
+# These are handled by any node, not only the leader.
+ADMIN_RESTART = const(10)
+ADMIN_DIVERGED = const(11)
+ADMIN_REPAIR = const(12)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message.
@@ -37,3 +41,4 @@ BAD_CHANGE = const(29)
 NOT_NOW = const(30)
 NO_FAULTS = const(31)
 MAY_NOT_VOTE = const(32)
+DIVERGED = const(33)  # also the answer to a POLL for a linearizable read of the store

@@ -14,6 +14,8 @@ ADMIN_TEXTS = {
     admin.ADMIN_PATCH: "install that patch on all nodes",
     admin.ADMIN_GATEWAY_REPORT: "report that the sender can be the MQTT gateway",
     admin.ADMIN_RESTART: "restart with that patch",
+    admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
+    admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",
 }
 
 # The meaning of the `argument` field for each operation.
@@ -28,6 +30,8 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_PATCH: "patch number",
     admin.ADMIN_GATEWAY_REPORT: "the sender's gateway state",
     admin.ADMIN_RESTART: "patch number",
+    admin.ADMIN_DIVERGED: "applied index of the checkpoint",
+    admin.ADMIN_REPAIR: "node id",
 }
 
 PART_TEXTS = {
@@ -40,6 +44,7 @@ PART_TEXTS = {
     admin.GATEWAY_STATUS: "MQTT gateway status",
     admin.APP_CHUNKS: "one chunk of an app or patch",
     admin.FIRMWARE: "patch number and source hashes",
+    admin.CORRUPTION: "one byte: 1 if the store has diverged",
 }
 
 # Every code that a RESULT frame can carry.
@@ -59,4 +64,5 @@ ALL_RESULT_TEXTS = RESULT_TEXTS | {
     ),
     admin.NOT_NOW: "rejected: a membership change is in progress, or the leader is new: try again",
     admin.NO_FAULTS: "rejected: set faults = true in the cluster file, and flash the boards",
+    admin.DIVERGED: "rejected: the store of that node has diverged: see 'raftnow status'",
 }

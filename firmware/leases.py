@@ -171,6 +171,8 @@ class Leases:
 
     def is_valid(self, claim: LockClaim) -> bool:
         """Return True if no other node can enter for CHECK_MS + MARGIN_MS."""
+        if self.replica.is_diverged:
+            return False
         # Both clocks have a resolution of 1 ms, so subtract 1 ms for rounding.
         lasts_ms = (ttl_ms_of(claim.lease) - 1) if claim.index else 0
         lasts_ms = lasts_ms * (100 - self._raft.settings.drift_percent) // 100

@@ -30,6 +30,7 @@ class Replica:
         state_machine: The core's state machine.
         now_ms: Returns the node's time, in milliseconds that never wrap.
         wake: Makes the driver's next step run the timers; with `services=True` also the rare ones.
+        nonce: A random number of this boot (raft.proposals.Proposals).
 
     Attributes:
         started_ms: When the driver was started.
@@ -37,6 +38,7 @@ class Replica:
         generation: The cluster's generation (firmware.membership.recovery).
         ephemeral_s: The TTL of this node's ephemeral keys.
         leases: The firmware.leases.Leases, or None until `load_leases` is called.
+        is_diverged: True if the store is known to be wrong (firmware.corruption).
         in_sync_until_ms: A follower has fallen behind after this time, unless it has had all
             entries again that its leader reports as committed.
     """
@@ -44,15 +46,16 @@ class Replica:
     generation = 1
     ephemeral_s = 5
     leases: "Leases | None" = None
+    is_diverged = False
     in_sync_until_ms = 0
 
     def __init__(
-        self, raft: Raft, state_machine, now_ms: Callable[[], int], wake: Callable
+        self, raft: Raft, state_machine, now_ms: Callable[[], int], wake: Callable, nonce: int = 0
     ) -> None:
         self.raft = raft
         self.state_machine = state_machine
         self.now_ms = now_ms
-        self.proposals = Proposals(raft)
+        self.proposals = Proposals(raft, nonce)
         self.reads = ReadQueue(raft)
         self.cluster_clock = ClusterClock()
         self.started_ms = 0
@@ -76,8 +79,10 @@ class Replica:
         """
         raft, now_ms = self.raft, self.now_ms()
         settings = raft.settings
+        if self.is_diverged or raft.leader == NOBODY:
+            return False
         # Until it has applied an entry of this term, a node does not know what is committed (§8).
-        if raft.leader == NOBODY or raft.log.term_at(raft.applied_index) != raft.term:
+        if raft.log.term_at(raft.applied_index) != raft.term:
             return False
         if raft.role == LEADER:
             return acks.majority_has(raft, "last_contact_ms", now_ms - settings.quorum_ms)

@@ -23,6 +23,7 @@ class Requests:
         replica: A firmware.replica.Replica.
         status: A firmware.status.Status.
         apps: A firmware.apps.current.AppManager.
+        corruption: A firmware.corruption.CorruptionCheck.
         channels: A firmware.radio.channels.Channels, or None.
         gateway: A firmware.gateway.gateway.Gateway, or None.
         neighbours: A firmware.radio.neighbours.Neighbours.
@@ -37,6 +38,7 @@ class Requests:
         *,
         status,
         apps,
+        corruption,
         channels,
         gateway,
         neighbours,
@@ -47,6 +49,7 @@ class Requests:
         self._replica = replica
         self._status = status
         self._apps = apps
+        self._corruption = corruption
         self._channels = channels
         self._gateway = gateway
         self._neighbours = neighbours
@@ -84,6 +87,10 @@ class Requests:
                 return admin.NOT_A_VOTER
         elif message.operation == admin.ADMIN_RESTART:
             self._apps.restart(message.argument)
+        elif message.operation == admin.ADMIN_DIVERGED:
+            self._corruption.mark_diverged()
+        elif message.operation == admin.ADMIN_REPAIR:
+            self._corruption.repair()
         elif message.operation not in _LEADER_OPERATIONS:
             return admin.BAD_ADMIN_REQUEST
         elif raft.role != codes.LEADER:
@@ -127,6 +134,8 @@ class Requests:
         requester = (dst, message.incarnation, message.epoch, request)
 
         def done(code):
+            if part == admin.STORE and replica.is_diverged:
+                code = admin.DIVERGED
             if code == codes.COMMITTED:
                 self._send_status(dst, request, part, offset, query, replica.raft.now_ms)
             else:
@@ -148,6 +157,8 @@ class Requests:
             data = self._apps.status(now_ms)
         elif part == admin.GATEWAY_STATUS:
             data = b"" if self._gateway is None else self._gateway.status()
+        elif part == admin.CORRUPTION:
+            data = bytes([self._replica.is_diverged])
         elif part == admin.FIRMWARE:
             from raftnow.firmware.apps import patches
 

@@ -119,6 +119,8 @@ def start_node(config):
     node = MainLoop(driver, radio, watchdog, garbage, led)
     driver.start()
     print("raftnow: node %d, up" % config.id)
+    if driver.journal.bytes_max != config.bytes_max:
+        print("raftnow: bytes_max cannot be changed, and stays", driver.journal.bytes_max)
     if driver.lost:
         print("raftnow: this node does not vote until the leader admits it:", driver.lost)
     return node

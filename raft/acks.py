@@ -363,7 +363,7 @@ def reply_if_due(raft: "Raft") -> None:
     answer.dst_epoch = ack_state.epoch
     answer.acked_seq = ack_state.seq
     answer.flags = LEASE_GRANTED if ack_state.grants_lease else 0
-    if not raft.settings.vote:
+    if not raft.may_vote:
         answer.flags |= NO_VOTE
     answer.overheard = answer.entry_term = 0
     if ack_state.gap_index is None:

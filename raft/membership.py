@@ -256,9 +256,9 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
 
 
 def _may_vote(raft: "Raft", peer: int) -> bool | None:
-    """Return `settings.vote` of identity `peer`, or None if this leader does not know it."""
+    """Return `may_vote` of identity `peer`, or None if this leader does not know it."""
     if peer == raft.identity:
-        return raft.settings.vote
+        return raft.may_vote
     return raft.followers[peer].may_vote if peer in raft.followers else None
 
 
@@ -297,7 +297,7 @@ def adjust_voters(raft: "Raft") -> None:
     The leader calls this with every fourth heartbeat. A learner is ready if it may vote, and has
     been caught up for `promote_ms`. The first rule that applies is used:
 
-    - Demote a voter whose setting `vote` has been changed to false.
+    - Demote a voter that may no longer vote (`RaftState.may_vote`).
     - If a learner is ready, remove a voter that has been silent for `remove_ms`.
     - If the number of voters is even, promote a ready learner, even beyond `planned_voters`.
     - If it is odd and below `planned_voters`, promote one only if two are ready: an even number

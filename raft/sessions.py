@@ -1,6 +1,6 @@
 """Client sessions, which give commands exactly-once semantics (thesis 6.3), and cluster metadata.
 
-    open       client name: src u8, incarnation u16, epoch u32
+    open       client name: src u8, incarnation u16, epoch u32, nonce u32
     commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
     fence      field u8, value u32; present if bit 0x80 of `waiting` is set
     metadata   five fields of u32 below 2**30, initially 0
@@ -48,20 +48,24 @@ if TYPE_CHECKING:
 SESSIONS_MAX = const(24)
 WINDOW = const(16)
 HEAD_SIZE = const(9)
-CLIENT_SIZE = const(7)
+CLIENT_SIZE = const(11)
 _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
 _RESULT = const(9)
 _NOT_APPLIED = bytes(_RESULT)
 _METADATA_SIZE = const(20)
-_RECORD_FORMAT = "<I7sIIB"  # a session in a snapshot, excluding its results
-_RECORD = const(20)
+_RECORD_FORMAT = "<I11sIIB"  # a session in a snapshot, excluding its results
+_RECORD = const(24)
 _PART_BYTES = const(256)
 
 
-def client_name(src: int, incarnation: int, epoch: int) -> bytes:
-    """Return the 7-byte name that identifies a client (a node or a host) until it restarts."""
-    return pack("<BHI", src, incarnation, epoch)
+def client_name(src: int, incarnation: int, epoch: int, nonce: int = 0) -> bytes:
+    """Return the 11-byte name that identifies a client (a node or a host) until it restarts.
+
+    A node adds a random `nonce`. If an older image of its flash is restored, it repeats an epoch,
+    and would take the cached results of that epoch's session for those of its new commands.
+    """
+    return pack("<BHII", src, incarnation, epoch, nonce)
 
 
 def metadata_entry(metadata: tuple[int, ...]) -> bytes:

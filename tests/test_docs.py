@@ -207,6 +207,14 @@ def test_every_setting_has_a_meaning_for_the_reference():
         assert [name for name, (_, meaning) in table.settings.items() if not meaning] == []
 
 
+def test_reference_says_what_happens_while_nodes_disagree_about_each_setting():
+    page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
+    section = page.partition("## While nodes disagree")[2]
+    for table in cluster_schema.TOP, cluster_schema.SETTINGS, cluster_schema.BOARD:
+        for name, (kind, meaning) in table.settings.items():
+            assert "`%s`" % name in section or kind is dict or "Maintained by" in meaning, name
+
+
 def test_anchors_in_links_match_a_heading():
     def anchors(path):
         headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)

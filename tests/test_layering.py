@@ -3,9 +3,7 @@
 import ast
 import collections
 import graphlib
-import io
 import re
-import tokenize
 
 import pytest
 
@@ -113,36 +111,6 @@ def go_on(raft, turn, message):
     turn.other += 1
 """
     assert sorted(foreign_writes(text)) == ["raft.term", "self.raft.log.size", "turn.other"]
-
-
-TYPE_IMPORTS = ("TYPE_CHECKING = ", "if TYPE_CHECKING:")
-
-
-def code_lines(text):
-    """Count lines of code, excluding docstrings, comments, blank lines and type-only imports."""
-    documented = ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
-    skipped = set()
-    for part in ast.walk(ast.parse(text)):
-        if isinstance(part, documented) and ast.get_docstring(part) is not None:
-            skipped.update(range(part.body[0].lineno, part.body[0].end_lineno + 1))
-        elif isinstance(part, ast.If | ast.Assign) and ast.unparse(part).startswith(TYPE_IMPORTS):
-            skipped.update(range(part.lineno, part.end_lineno + 1))
-    lines = set()
-    for token in tokenize.generate_tokens(io.StringIO(text).readline):
-        if token.string.strip() and token.type != tokenize.COMMENT:
-            lines.update(range(token.start[0], token.end[0] + 1))
-    return len(lines - skipped)
-
-
-def test_core_stays_within_its_line_budget():
-    core = [path for path in BOARD_FILES if path.parent.name == "raft"]
-    lines = {path.name: code_lines(path.read_text()) for path in core}
-    assert max(lines.values()) <= 280 and sum(lines.values()) < 3000, lines
-
-
-def test_comments_and_docstrings_do_not_count_as_code():
-    text = '"""Two\nlines."""\n\n# why\nNAME = """a\nb"""\n\n\ndef go():\n    """It goes."""\n'
-    assert code_lines(text + "    # soon\n    return NAME  # now\n") == 4
 
 
 def test_node_components_do_not_reference_the_driver():

@@ -237,6 +237,7 @@ class Runner:
         self._backoff_ms = _BACKOFF_MIN_MS
         self._is_stable = False
         self._is_retired = False
+        self._is_suspended = False  # until the node is repaired, which restarts it
         self._sleep: tuple[_SleepRequest, int] | None = None  # (request, latest time to sleep)
         problem = None
         try:
@@ -273,6 +274,9 @@ class Runner:
     def start_if_due(self) -> Run | None:
         """Start the app if it is due, and return its Run or None. Poll this between runs."""
         now_ms = self._replica.now_ms()
+        if self._replica.is_diverged and not self._is_suspended:
+            self._is_suspended, self._start_ms, self._sleep = True, None, None
+            self._report("%s is stopped, because this node's store has diverged" % self.file)
         if self._sleep is not None:
             request, latest_ms = self._sleep
             if now_ms >= latest_ms or not self._apps.is_outdated():
@@ -290,7 +294,7 @@ class Runner:
     def supervise(self) -> bool:
         """Check the app before each of its time slices. Return False when `finish` is due."""
         now_ms = self._replica.now_ms()
-        if self.run.error is not None or self.is_replaced():
+        if self.run.error is not None or self.is_replaced() or self._replica.is_diverged:
             return self.run.wind_down(now_ms)
         if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
             self._is_stable = True

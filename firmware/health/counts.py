@@ -8,8 +8,16 @@ from struct import pack_into, unpack_from
 from raftnow.raft.wire import DROP_REASONS
 
 # Reasons for dropping an authentic frame. "late" counts proposals that were skipped because frames
-# arrived faster than the node could read them.
-DRIVER_DROP_REASONS = ("replay", "unverified", "own", "no node", "contradiction", "late")
+# arrived faster than the node could read them, and "settings" the HELLOs of nodes that disagree.
+DRIVER_DROP_REASONS = (
+    "replay",
+    "unverified",
+    "own",
+    "no node",
+    "contradiction",
+    "late",
+    "settings",
+)
 # The counters of firmware.radio.espnow.EspNowRadio.counts(), in order.
 RADIO = (
     "received",  # frames read from the receive buffer

@@ -40,9 +40,12 @@ class Joining:
         chip: The 30-bit chip id.
         adopt: `adopt(incarnation)` persists that identity, and starts `raft` with it.
         names: {node id: name, or ""}. Our own is sent in each HELLO, and the others are added.
+        bytes_max: The capacity of this node's store.
     """
 
-    def __init__(self, raft, peers, state, chip, adopt, names):
+    def __init__(self, raft, peers, state, chip, adopt, names, bytes_max):
+        settings = raft.settings
+        self._settings = bytes_max, settings.election_min_ms, settings.drift_percent
         self._names = names
         self.raft = raft
         self._peers = peers
@@ -98,6 +101,11 @@ class Joining:
             or (message.sender in voters and raft.identity in voters)
             or self._names.get(message.src, name) != name  # it has been renamed
         )
+
+    def has_other_settings(self, hello) -> bool:
+        """Return True if it is not safe to form a cluster with the sender (settings rule)."""
+        theirs = hello.bytes_max, hello.election_min_ms, hello.drift_percent
+        return hello.bytes_max != 0 and theirs != self._settings
 
     def on_unverified(self, message) -> None:
         """Count the HELLOs of other waiting nodes. A replay can only make us wait a second."""
@@ -267,6 +275,7 @@ class Joining:
         if self.state == codes.JOINED and raft.term == 0 and raft.log.last_index == 0:
             message.state = codes.READY
         message.chip = self.chip
+        message.bytes_max, message.election_min_ms, message.drift_percent = self._settings
         self._peers.fill(message, now_ms)
         if self._names[raft.id]:
             message.data += b"\xff" + self._names[raft.id].encode()

@@ -137,6 +137,7 @@ class Probe:
         hello.term = 0
         hello.state = codes.NEW
         hello.chip = self._chip
+        hello.bytes_max = 0  # we need an answer, whatever our settings are
         self._peers.fill(hello, now_ms)
         codec.now_ms = now_ms
         self._radio.send(self._out[: codec.encode(hello, self._out)])

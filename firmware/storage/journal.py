@@ -30,7 +30,7 @@ _MARK = const(0)
 _PAYLOAD_MAX = RECORD_MAX - _HEAD - _FOOT
 
 _HARD_STATE = const(1)  # term u32, vote u32: one record, so that they change atomically
-_EPOCH = const(3)  # epoch u32
+_EPOCH = const(3)  # epoch u32, and the settings that outlast it: bytes_max u16, lease_grant_ms u16
 SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk; valid once complete
 _IDENTITY = const(5)  # id u8, incarnation u16, chip u32 of the journal's owner
 # The cluster's generation u16 (firmware.membership.recovery). It is 1 if there is no such record.
@@ -47,7 +47,7 @@ SIZES = {
     _HARD_STATE: (8, 8),
     _ENTRIES: (_ENTRIES_HEAD + 1, _PAYLOAD_MAX),
     _APPLIED: (4, 4),
-    _EPOCH: (4, 4),
+    _EPOCH: (8, 8),
     SNAPSHOT: (12, 12 + _CHUNK),
     _IDENTITY: (7, 7),
     _GENERATION: (2, 2),
@@ -61,6 +61,9 @@ class Journal:
         storage: The firmware.storage.base.JournalStorage that holds the records.
         generation: The cluster's generation, as read by `recover`. It is written along with the
             next identity record.
+        bytes_max: The capacity of the store to which the entries are applied.
+        lease_grant_ms: The longest lease grant that the node has ever been able to give. Both are
+            read by `recover`, are 0 if unknown, and are written along with the next epoch.
         keep_alive: None, or a function that is called before each record, so that a leader can
             send heartbeats during a long write. It must not use the journal.
     """
@@ -68,6 +71,7 @@ class Journal:
     def __init__(self, storage):
         self.storage = storage
         self.generation = 1
+        self.bytes_max = self.lease_grant_ms = 0
         self.keep_alive = None
         self._sequence = 0
         self._identity = None
@@ -96,6 +100,7 @@ class Journal:
             self.generation = recovery.generation
         self._sequence = recovery.sequence
         self._identity, self._epoch = recovered.identity, recovered.epoch
+        self.bytes_max, self.lease_grant_ms = recovery.settings
         return recovered
 
     def hard_state(self, term, vote):
@@ -118,8 +123,8 @@ class Journal:
         """Write the epoch."""
         self._close()
         self._epoch = epoch
-        pack_into("<I", self._buf, _HEAD, _counter(epoch))
-        self._append(_EPOCH, 4)
+        pack_into("<IHH", self._buf, _HEAD, _counter(epoch), self.bytes_max, self.lease_grant_ms)
+        self._append(_EPOCH, 8)
 
     def applied(self, index: int) -> None:
         """Write that the entries up to `index`, which are already in the journal, are applied."""
@@ -273,12 +278,14 @@ class Recovery:
 
     Attributes:
         generation: The cluster's generation, according to the records read so far.
+        settings: Likewise, (bytes_max, lease_grant_ms).
         sequence: The sequence number of the last record read.
     """
 
     def __init__(self, storage):
         self.storage = storage
         self.generation = 1
+        self.settings = 0, 0
         self.sequence = 0
         # Data of a snapshot that is still incomplete.
         self._partial_snapshot: bytearray | None = None
@@ -348,6 +355,7 @@ class Recovery:
             recovered.term, recovered.vote = self._numbers("<II", payload, at)
         elif kind == _EPOCH:
             recovered.epoch = self._numbers("<I", payload, at)[0]
+            self.settings = unpack_from("<HH", payload, 4)
         elif kind == _IDENTITY:
             recovered.identity = self._numbers("<BHI", payload, at)
         elif kind == _GENERATION:

@@ -4,6 +4,8 @@
 # PATCH: the firmware patch, negated if it is disabled. GOOD_PATCH: the last patch with which this
 # board found a leader.
 APP, GOOD_APP, PATCH, GOOD_PATCH = "program", "good program", "patch", "good patch"
+# The incarnation whose store has diverged, negated once its journal is to be discarded.
+DIVERGED = "diverged"
 
 
 class NvsIntegers:

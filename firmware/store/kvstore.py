@@ -234,6 +234,12 @@ class KeyValueStore:
     on_reshape: "Callable[[bytes | None], object] | None" = None
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
+        self.reserve(bytes_max)
+        self.change_log = ChangeLog()
+        self.output = 0
+
+    def reserve(self, bytes_max: int) -> None:
+        """Set the capacity of a store to which nothing has been applied yet, and allocate it."""
         self.bytes_max = bytes_max
         self.keys_max = bytes_max // BYTES_PER_KEY
         # MicroPython keeps the memory of an array that shrinks, and grows it there again.
@@ -242,8 +248,6 @@ class KeyValueStore:
         self._sizes = bytearray(self.keys_max)
         self._sizes[:] = b""
         self._starts = array("H", bytes(2 * (self.keys_max // _GROUP + 1)))
-        self.change_log = ChangeLog()
-        self.output = 0
 
     def get(self, key: "Key") -> "Value | None":
         """Return the value of `key`, or None if it is missing. Raises as `set_command` does."""

@@ -18,6 +18,7 @@ from raftnow.firmware.collector_config import LINKS
 from raftnow.firmware.config import ROLES, Config, ConfigError
 from raftnow.firmware.config_values import check_node_name
 from raftnow.firmware.radio.airtime import FAST
+from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
@@ -84,6 +85,7 @@ class ClusterConfig:
     # Set only during a secret rotation (tools.boards.secret_rotation).
     next_secret: bytes = b""
     settings: dict = field(default_factory=dict)  # additional settings for all nodes
+    created_with: dict = field(default_factory=dict)  # see `begin`; empty until then
     # Wi-Fi and MQTT broker (firmware.gateway.gateway.GatewaySettings)
     gateway: dict = field(default_factory=dict)
     boards: list[BoardEntry] = field(default_factory=list)  # all boards that have been flashed
@@ -143,6 +145,7 @@ class ClusterConfig:
             for node in nodes or [1]:  # validate the settings even if there is no node yet
                 Config(cluster.node_config(node))
             Config(cluster.collector_config())
+            cluster.check_capacity()
         except ValueError as error:  # includes ConfigError
             raise ClusterError("%s: %s" % (path, cluster_schema.explain(error)))
         return cluster
@@ -162,8 +165,9 @@ class ClusterConfig:
         for chip in values["boards"]:
             del values["boards"][chip]["chip"]  # it is already the name of the table
         del values["path"]
-        if not self.next_secret:
-            del values["next_secret"]
+        for name in ("next_secret", "created_with"):
+            if not values[name]:
+                del values[name]
         try:
             ClusterConfig.load(path)
             document = tomlkit.parse(read_text(path))
@@ -180,6 +184,30 @@ class ClusterConfig:
             fresh.replace(path)
         except (OSError, ValueError) as error:
             raise ClusterError("%s cannot be written: %s" % (path, error))
+
+    def begin(self, nodes: list[int]) -> None:
+        """Record that `nodes` form the cluster, and the settings that they must never differ in."""
+        self.nodes = nodes
+        self.created_with = {"bytes_max": self.bytes_max, "planned_voters": self._planned_voters}
+
+    @property
+    def bytes_max(self) -> int:
+        """The capacity of the store."""
+        return self.settings.get("bytes_max", kvstore.BYTES_MAX)
+
+    @property
+    def _planned_voters(self) -> int:
+        return self.settings.get("planned_voters", Settings().planned_voters)
+
+    def check_capacity(self) -> None:
+        """Raise ConfigError if `bytes_max` has been changed since the cluster was created."""
+        first = self.created_with.get("bytes_max", self.bytes_max)
+        if first != self.bytes_max:
+            raise ConfigError(
+                "bytes_max cannot be changed, so leave it at %d. For a store of another size, run"
+                " 'raftnow backup', 'raftnow cluster destroy', 'raftnow flash --all --bytes-max %d'"
+                " and 'raftnow restore'" % (first, self.bytes_max)
+            )
 
     def begin_secret_rotation(self) -> None:
         """Generate the next secret, unless a rotation is already in progress."""
@@ -207,10 +235,10 @@ class ClusterConfig:
     def first_voters(self) -> list[int]:
         """The voters of the initial configuration.
 
-        The other nodes join as learners, because more voters would only add radio traffic.
+        The other nodes join as learners, because more voters would only add radio traffic. Two
+        different lists could form two clusters, so a later `planned_voters` does not change it.
         """
-        planned = self.settings.get("planned_voters", Settings().planned_voters)
-        return self.nodes[:planned]
+        return self.nodes[: self.created_with.get("planned_voters", self._planned_voters)]
 
     @property
     def names(self) -> dict[int, str]:

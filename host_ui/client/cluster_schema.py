@@ -4,7 +4,6 @@ Ranges are not checked here: the firmware's `Config` does that, on the host as o
 """
 
 import difflib
-import inspect
 import json
 import re
 from collections.abc import Iterable
@@ -28,17 +27,6 @@ class Section(NamedTuple):
     required: tuple[str, ...] = ()
 
 
-def _core_settings() -> dict[str, tuple[type, str]]:
-    """Return the arguments of the core's `Settings`, with their meanings from its docstring."""
-    attributes = re.findall(r"^ {4}(\w+): (.*(?:\n {8}.*)*)", inspect.getdoc(Settings) or "", re.M)
-    meanings = {name: " ".join(text.split()) for name, text in attributes}
-    return {
-        name: (type(parameter.default), meanings.get(name, ""))
-        for name, parameter in inspect.signature(Settings).parameters.items()
-        if name != "vote"  # that belongs to a single board
-    }
-
-
 _AUTOMATIC = " Maintained by raftnow."
 TOP = Section(
     "at the top of the file (before any [section])",
@@ -57,6 +45,7 @@ TOP = Section(
         "generation": (int, "Incremented by each `raftnow cluster recover`." + _AUTOMATIC),
         "secret_number": (int, "The number of secret rotations, modulo 16." + _AUTOMATIC),
         "next_secret": (str, "The new secret, during a secret rotation." + _AUTOMATIC),
+        "created_with": (dict, "The settings with which the cluster was created." + _AUTOMATIC),
         "settings": (dict, "The settings of all nodes."),
         "gateway": (dict, "The settings of the MQTT gateway."),
         "boards": (dict, "One table for each board."),
@@ -73,10 +62,14 @@ SETTINGS = Section(
         "cpu_mhz": (int, "The CPU frequency, as far as the chip supports it."),
         "watchdog_s": (int, "How long a board may hang before the watchdog resets it."),
         "relay": (bool, "Whether nodes relay frames for those out of the leader's range."),
-        "bytes_max": (int, "The capacity of the store. A larger one leaves less memory for apps."),
+        "bytes_max": (int, "The capacity of the store. It is fixed when the cluster is created."),
         "ephemeral_s": (int, "How long ephemeral keys outlive their node's last contact."),
-    }
-    | _core_settings(),
+        "planned_voters": (int, "The target number of voters: 1, 3, 5 or 7."),
+    },
+)
+CREATED_WITH = Section(
+    "under [created_with]",
+    {name: SETTINGS.settings[name] for name in ("bytes_max", "planned_voters")},
 )
 GATEWAY = Section(
     "under [gateway]",
@@ -137,6 +130,7 @@ def check(values: dict[str, Any]) -> None:
     for node in values["nodes"]:
         _check_type("each id in nodes", node, int)
     _check_table(values.get("settings", {}), SETTINGS)
+    _check_table(values.get("created_with", {}), CREATED_WITH)
     gateway = values.get("gateway", {})
     _check_table(gateway, GATEWAY)
     for key, options in gateway.get("entities", {}).items():
@@ -186,7 +180,9 @@ def _advice_for_unknown(name: str, table: Section) -> str:
         if name in other.settings:
             return "write %r %s" % (name, other.where)
     if name in vars(Settings()):
-        return "%r is computed from other settings: remove it" % name
+        return (
+            "%r cannot be set, because all nodes must agree on how Raft is tuned: remove it" % name
+        )
     unknown = "unknown setting %r" % name
     similar = _closest(name, (known for other in _TABLES for known in other.settings))
     if similar is None:

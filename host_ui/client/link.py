@@ -18,6 +18,7 @@ from raftnow.collector import protocol
 from raftnow.firmware.admin import (
     ADMIN_MOVE,
     ADMIN_PATCH,
+    ADMIN_REPAIR,
     ADMIN_RUN,
     ADMIN_TRANSFER,
     MEMBERS,
@@ -508,6 +509,28 @@ class Link:
         command = self._at_leader(do, timeout_s)
         if command.state != DONE:
             raise LinkError(command.text)
+
+    def repair(self, node: int, timeout_s: float) -> None:
+        """Let `node` replace its data with the leader's, and wait until it has them.
+
+        The only voter of a cluster keeps its data, and trusts them again.
+
+        Raises:
+            LinkError: If the node is not a member, or is not repaired within `timeout_s`.
+        """
+        self._check_member(node)
+        request = self.client.admin_request(node, ADMIN_REPAIR, node, self.now_ms())
+        if self._end(request, timeout_s).state != DONE:
+            raise LinkError(request.text)
+        end_s = self._passed_s() + timeout_s
+        while self.read(node, MEMBERS_S).state != DONE:  # which a diverged node rejects
+            if self._passed_s() >= end_s:
+                raise LinkError(
+                    "node %d is not repaired yet. It continues once the other voters have a"
+                    " majority without it, and their leader has not diverged: see 'raftnow status'"
+                    % node
+                )
+            self.run(lambda: False, AGAIN_S)
 
     def members(self):
         """Return {id: role} of all nodes. A role is raft.message.VOTER, LEARNER or REMOVED.

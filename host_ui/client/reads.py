@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from raftnow.firmware.admin import (
     APP_STATUS,
+    CORRUPTION,
     COUNTS,
     FIRMWARE,
     GATEWAY_STATUS,
@@ -17,6 +18,7 @@ from raftnow.firmware.admin import (
     STORE,
     WEAR,
 )
+from raftnow.firmware.admin_names import ALL_RESULT_TEXTS
 from raftnow.firmware.gateway.gateway import read_status
 from raftnow.firmware.health import counts
 from raftnow.firmware.radio import neighbours
@@ -28,7 +30,6 @@ from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Chunks, Readin
 from raftnow.host_ui.client.store_text import contents, store_of
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
-from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
@@ -49,6 +50,7 @@ _READ = {
     APP_STATUS: AppStatus.read,
     GATEWAY_STATUS: read_status,
     FIRMWARE: bytes,
+    CORRUPTION: any,
 }
 
 
@@ -225,7 +227,7 @@ class ClientReads:
         reading = self._pending.get(message.request)
         if reading is None or reading.node != message.src:
             return False
-        reading.reason = RESULT_TEXTS.get(message.code, "code %d" % message.code)
+        reading.reason = ALL_RESULT_TEXTS.get(message.code, "code %d" % message.code)
         self._end(reading, STATE_REJECTED, now_ms)
         return True
 

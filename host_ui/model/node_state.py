@@ -55,6 +55,7 @@ class NodeState:
     app_error: str | None = None  # the app's error; empty if there is none
     percent: int | None = None  # progress of an incoming app; None if there is no transfer
     name: str = ""  # empty if it has none
+    settings: dict[str, int] | None = None  # those in which the nodes of a cluster must agree
 
     @property
     def label(self) -> str:

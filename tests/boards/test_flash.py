@@ -632,6 +632,18 @@ def test_flash_sets_name_and_vote_and_keeps_them(tmp_path):
     assert flasher._save_entry(cluster.boards[0]).nodes == [2]  # the initial voters
 
 
+def test_capacity_can_be_chosen_only_when_the_cluster_is_created(tmp_path):
+    file = tmp_path / "cluster.toml"
+    board = provision.BoardIdentity("0123456789ab", "")
+    flasher = flash.Flasher(file, FakeReporter(), bytes_max=6000)
+    flasher._here = {board.chip}
+    cluster = flasher._save_entry(flasher._assign([board]).boards[0])
+    assert Config(cluster.node_config(1)).bytes_max == 6000
+    with pytest.raises(ClusterError, match="cannot be changed, so leave it at 6000"):
+        flash.Flasher(file, FakeReporter(), bytes_max=4500)._assign([board])
+    assert ClusterConfig.load(file).bytes_max == 6000
+
+
 @pytest.mark.parametrize(
     ("name", "boards", "error"),
     [

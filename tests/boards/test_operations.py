@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 
 from raftnow.collector import protocol
 from raftnow.firmware.admin import MEMBERS
-from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client import requests as client_requests
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
@@ -425,3 +425,42 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         }
         types = {one.message.type for one in overheard if one.message is not None and not one.ours}
         assert APPEND not in types, "the old generation must not have a leader"
+
+
+@pytest.mark.parametrize(
+    ("is_wiped", "word", "difference"),
+    [
+        (True, "bytes_max=6000", "bytes_max = 6000 instead of 4500"),
+        (False, "drift_percent=0", "drift_percent = 0 instead of 2"),
+    ],
+)
+def test_status_says_why_the_others_refuse_a_node(is_wiped, word, difference):
+    with DemoCluster(3) as cluster:
+        if is_wiped:
+            cluster.world.wipe(3)
+        cluster.world.configure(3, [word])
+        cluster.world.restart(3)
+        found = status.collect(cluster.cluster)
+    assert found["state"] == status.DEGRADED and found["may_fail"] == 0
+    assert found["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
+
+
+def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect():
+    with DemoCluster(3) as cluster:
+        cluster.cluster.settings["bytes_max"] = 6000
+        [problem] = status.collect(cluster.cluster)["problems"]
+    assert "the store was created with 4500" in problem["what"]
+
+
+def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
+    with DemoCluster(3, names=["hall", "shed"]) as cluster:
+        store = cluster.nodes[2].running.state_machine
+        store.apply(set_command("damage", True))
+        cluster.sleep(3)
+        [problem] = status.collect(cluster.cluster)["problems"]
+        assert "the store of shed differs" in problem["what"]
+        assert "'raftnow cluster repair 2'" in problem["do"] and store.get("damage")
+        arguments = ["cluster", "repair", "shed", "--yes", "--cluster", str(cluster.cluster.path)]
+        assert CliRunner().invoke(cli.app, arguments).stdout == "shed is repaired\n"
+        assert cluster.world.stores()[2] == cluster.world.stores()[1]
+        assert status.collect(cluster.cluster)["problems"] == []

@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 
 from raftnow.firmware.config import Config
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
-from raftnow.raft.settings import Settings
 
 SECRET = "5e" * 32
 VALID = {
@@ -33,11 +32,8 @@ VALID = {
     "password": "long enough",
     "settings": {"button": 0, "led": 2, "led_low": True, "watchdog_s": 20, "txpower": 8}
     | {"bytes_max": 1000, "cpu_mhz": 160, "relay": False, "ephemeral_s": 10}
-    | {
-        name: value.default
-        for name, value in inspect.signature(Settings).parameters.items()
-        if name != "vote"
-    },
+    | {"planned_voters": 3},
+    "created_with": {"bytes_max": 1000, "planned_voters": 3},
     "gateway": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
     | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}},
     "boards": {
@@ -115,7 +111,9 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
 @pytest.mark.parametrize(
     "path, value, advice",
     [
-        (("settings", "lease_grant_ms"), 500, "'lease_grant_ms' is computed from other settings"),
+        (("settings", "drift_percent"), 0, "'drift_percent' cannot be set"),
+        (("settings", "election_min_ms"), 100, "'election_min_ms' cannot be set"),
+        (("settings", "bytes_max"), 6000, "bytes_max cannot be changed, so leave it at 1000"),
         (("secret",), "abc", "32 to 128 hexadecimal digits"),
         (("next_secret",), "00", "next_secret"),
         (("settings", "chanel"), 1, "did you mean 'channel'? Write it at the top"),
@@ -128,6 +126,13 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
 )
 def test_error_says_what_to_do(load, path, value, advice):
     assert advice in load({path: value})
+
+
+def test_later_planned_voters_does_not_change_the_initial_configuration():
+    cluster = ClusterConfig.create("garden", [], settings={"planned_voters": 5})
+    cluster.begin([1, 2, 3, 4, 5])
+    cluster.settings["planned_voters"] = 1
+    assert cluster.node_config(1)["voters"] == [1, 2, 3, 4, 5]
 
 
 def test_key_of_non_ascii_digits_is_a_string(load):

@@ -139,7 +139,7 @@ def test_voter_or_leader_whose_setting_changes_to_vote_false_is_replaced():
     for is_leader in (False, True):
         testbed = started({5: {"vote": False}}, **testbeds.QUICK)
         node_id = testbed.leader().number if is_leader else testbed.other_than(4, 5)
-        testbed[node_id].raft.settings.vote = False
+        testbed[node_id].raft.renounce_vote()
         testbed.run(2000)
         voters = [member for member, (_, role) in testbed.members().items() if role == VOTER]
         assert sorted(voters) == [member for member in (1, 2, 3, 4) if member != node_id]

@@ -278,7 +278,7 @@ def test_every_result_fits_into_a_snapshot():
     other = restored(sessions)
     for sequence in range(1, WINDOW + 1):
         assert other.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
-    assert len(snapshot_of(sessions)) == 20 + SESSIONS_MAX * (20 + 9 * WINDOW) < 4000
+    assert len(snapshot_of(sessions)) == 20 + SESSIONS_MAX * (24 + 9 * WINDOW) < 1 << 16
 
 
 def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
@@ -286,7 +286,7 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
     for sequence in (1, 2):
         apply_command(sessions, 2 + sequence, 1, sequence, sequence - 1)
     snapshot_data = snapshot_of(sessions)
-    whole = (20, 20 + 20 + 2 * 9, len(snapshot_data))  # no session, one, both
+    whole = (20, 20 + 24 + 2 * 9, len(snapshot_data))  # no session, one, both
     for size in range(len(snapshot_data)):
         if size not in whole:
             assert "session" in str(

@@ -65,13 +65,17 @@ class DriverNode:
     def __init__(self, testbed, number, node_id, voters):
         self.testbed = testbed
         self.number = number
-        values = {"id": node_id, "cluster": "demo", "secret": "30" * 16, "voters": voters}
-        self.config = Config(values | testbed.settings)
+        self._values = {"id": node_id, "cluster": "demo", "secret": "30" * 16, "voters": voters}
+        self.configure()
         self.storage = MemoryStorage()
         self.identity = MemoryIdentity(1000 + number)
         self.files = MemoryFiles()
         self.boots = 0
         self.driver = None
+
+    def configure(self, **settings):
+        """Let the next boot use the testbed's settings, except for these."""
+        self.config = Config(self._values | self.testbed.settings | settings)
 
     def boot(self):
         self.boots += 1

@@ -50,18 +50,22 @@ class Flasher:
         app: The file or folder of an app to install on the nodes.
         name: A new name for the node, of which there must be only one. "" restores the default.
         vote: Whether the nodes may be voters. With None, here and for `name`, nothing changes.
+        bytes_max: The capacity of the store, if this run creates the cluster.
 
     Raises:
         BoardError: The app has an error.
     """
 
-    def __init__(self, path, reporter, image=None, role=NODE, app=None, name=None, vote=None):
+    def __init__(
+        self, path, reporter, image=None, role=NODE, app=None, name=None, vote=None, bytes_max=None
+    ):
         self._path = pathlib.Path(path)
         self._reporter = reporter
         self._file = image
         self._role = role
         self._name = name
         self._vote = vote
+        self._bytes_max = bytes_max
         self._app = provision.compiled_app(pathlib.Path(app)) if app else {}
         self._images = {}  # {chip model: images.Image with the raftnow firmware}
         self._written = {}  # {Port: chip model} of the boards that this run has flashed
@@ -263,6 +267,8 @@ class Flasher:
             cluster = new_cluster("raftnow-" + secrets.token_hex(2))
         else:
             cluster = ClusterConfig.load(self._path)
+        if self._bytes_max is not None:
+            cluster.settings["bytes_max"] = self._bytes_max
         known = {board.chip for board in cluster.boards}
         taken = {board.id for board in cluster.boards} | set(cluster.nodes)
         free = (number for number in range(1, FIRST_CLIENT_ID) if number not in taken)
@@ -283,6 +289,7 @@ class Flasher:
             if any(board.chip not in known for board in here):
                 check_size(len(nodes))
             check_names(cluster.names)
+            cluster.check_capacity()
             for board in cluster.boards:
                 Config(_config(cluster, board))
         except ConfigError as error:
@@ -362,7 +369,8 @@ class Flasher:
             cluster.boards = [entry if board.chip == entry.chip else board for board in boards]
             if not cluster.nodes:
                 nodes = [board for board in cluster.boards if board.role == NODE and board.vote]
-                cluster.nodes = [board.id for board in nodes if board.chip in self._here]
+                if founders := [board.id for board in nodes if board.chip in self._here]:
+                    cluster.begin(founders)
             cluster.save(self._path)
         return cluster
 

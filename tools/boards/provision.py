@@ -112,7 +112,7 @@ def config_of(board):
 
 def forget(board):
     """Wipe a board's cluster state: config, apps, patches, journal and the "joined" flag."""
-    keys = "joined", nvs.APP, nvs.GOOD_APP, nvs.PATCH, nvs.GOOD_PATCH
+    keys = "joined", nvs.APP, nvs.GOOD_APP, nvs.PATCH, nvs.GOOD_PATCH, nvs.DIVERGED
     board.run(_FORGET % (keys,))
 
 

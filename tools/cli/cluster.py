@@ -28,6 +28,7 @@ group = typer.Typer()
 members = typer.Typer(no_args_is_help=True)
 Node = Annotated[str, typer.Argument(help="The id or name of a node.")]
 ADMIN_TIMEOUT_S = 10
+REPAIR_TIMEOUT_S = 60
 
 
 @group.command()
@@ -84,6 +85,24 @@ def send_admin_request(what, about, cluster):
 def remove(node: Node, cluster: ClusterFile = ""):
     """Remove a permanently lost node. If it returns, it rejoins."""
     send_admin_request(ADMIN_REMOVE, node, cluster)
+
+
+@members.command()
+def repair(node: Node, yes: Yes = False, cluster: ClusterFile = ""):
+    """Replace the data of a node whose store has diverged.
+
+    The node gives up its vote, restarts, and gets a copy from the leader. If
+    it is the only voter, it keeps its data, which are then the cluster's.
+    """
+    with connect(cluster) as link:
+        try:
+            node_id = link.node_id(node)
+        except ValueError as error:
+            fail(error)
+        label = node_label(node_id, link.client.names.get(node_id))
+        ConsoleReporter(yes).confirm("Replace the data of %s with the leader's?" % label)
+        link.repair(node_id, REPAIR_TIMEOUT_S)
+    echo("%s is repaired" % label)
 
 
 @members.command()

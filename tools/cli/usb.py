@@ -39,6 +39,10 @@ def flash(
         bool | None,
         typer.Option("--vote/--no-vote", help="Use --no-vote for a board that sleeps."),
     ] = None,
+    bytes_max: Annotated[
+        int | None,
+        typer.Option(help="The capacity of a new cluster's store. It cannot be changed later."),
+    ] = None,
     image: Image = None,
     app: Annotated[
         pathlib.Path | None,
@@ -70,7 +74,7 @@ def flash(
         return
     chosen = ports.choose(port, every)
     with ConsoleReporter(yes) as reporter:
-        run = module.Flasher(cluster, reporter, image, role, app, name, vote)
+        run = module.Flasher(cluster, reporter, image, role, app, name, vote, bytes_max)
         ok = run.run(chosen)
     # Id 0 is a collector, without which no app can have been pushed.
     if ok and app and 0 in [board.id for board in ClusterConfig.load(cluster).boards]:

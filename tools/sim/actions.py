@@ -4,7 +4,7 @@ Each method marked with `action` is also a scenario command, and its docstring i
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial, wraps
 from hashlib import sha256
@@ -15,6 +15,7 @@ from typing import Any, cast
 
 from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, number_of
+from raftnow.firmware.config import Config
 from raftnow.firmware.replica import Replica
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import membership
@@ -25,7 +26,7 @@ from raftnow.tools.sim.checks import Checks
 from raftnow.tools.sim.client import SimulatedClient
 from raftnow.tools.sim.holders import Holder
 from raftnow.tools.sim.node import RXBUF_BYTES, SimulatedNode
-from raftnow.tools.sim.scenario_parser import form, spelled
+from raftnow.tools.sim.scenario_parser import form, read_settings, spelled
 
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
 _AGAIN_US = 100_000  # retry interval of the admin request to run an app
@@ -158,6 +159,16 @@ class Actions:
         self._power_off(node)
         self.checks.wiped(node)
         node.wipe()
+
+    @action("configure A", "configure A WORDS")
+    def configure(self, node_id: int, words: Sequence[str] = ()):
+        """Cut the node's power, and give it its first config again, except for these `name=value`
+        words.
+        """
+        node = self.nodes[node_id]
+        self._power_off(node)
+        node.config = Config(node.first_settings | read_settings(words))
+        node.is_reconfigured = bool(words)
 
     def _power_off(self, node):
         if node.alive:
@@ -479,7 +490,7 @@ class Actions:
         self.nodes[node_id].epoch_left_ms = round(left_ms)
 
     def repair(self):
-        """Clear all radio, flash and power faults, and stop all clients."""
+        """Clear all radio, flash and power faults, undo `configure`, and stop all clients."""
         self.held.clear()
         self.air.calm(self.now_us)
         self._await_air(self.air.next_us())
@@ -491,5 +502,7 @@ class Actions:
             node.rxbuf_limit = RXBUF_BYTES
             node.stall = 0.0
             node.write_us = min(node.write_us, _HEALED_WRITE_US)
+            if node.is_reconfigured:
+                self.configure(node.id)
             if not node.alive:
                 self.restart(node.id)

@@ -17,6 +17,7 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     durable before sent    a node sends no term, vote or entry that is not yet on its flash
     durable majority       a committed entry is on the flash of a majority of the voters
     store                  a node's store is the result of the committed entries that it applied
+    no false alarm         so the corruption check never finds that a store has diverged
     fresh after restart    a node restarts with all that it had applied 5 s before its last step
     freshness              a node that considers itself current has applied all that was committed
                            4 s ago
@@ -73,8 +74,10 @@ from raftnow.tools.sim.linearizability import Applied
 from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 _REPEATS_MAX = 40  # identical frames that a node may send per second: twice the heartbeat rate
-_AGE_US = 302_000  # a node must drop older frames: the longest election timeout, plus rounding
-_CLIENT_AGE_US = 2_002_000  # the same limit for client frames
+_ROUNDING_US = (
+    2000  # a node drops frames that are this much older than its longest election timeout
+)
+_CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the same limit for client frames
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
 _RELAYS_BEATS = 70  # a request holds for 60 heartbeats, and its expiry is noticed a little later
 _FORGETS_MS = 5000  # a restart may undo what a node applied within this time
@@ -295,8 +298,9 @@ class Checks(SafetyChecks):
         sent_us, receivers = self._sent_at.get(frame, (-_CLIENT_AGE_US, set()))
         age_us = self.world.now_us + self.world.skipped_us + node.elapsed_us - sent_us
         drift_us = 2 * self.world.drift_ppm * min(self.world.now_us, _KNOWN_US) // 1_000_000
+        limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
         if age_us - drift_us - self._jumped_us > (
-            _CLIENT_AGE_US if message.src >= FIRST_CLIENT_ID else _AGE_US
+            _CLIENT_AGE_US if message.src >= FIRST_CLIENT_ID else limit_us
         ):
             template = "node %d accepts a %s of node %d that is %d ms old"
             facts = (node.id, TYPE_NAMES[message.type], message.src, age_us // 1000)
@@ -368,6 +372,8 @@ class Checks(SafetyChecks):
         if node.driver.drops["contradiction"]:
             template = "node %d has received a frame that contradicts its own state"
             self.broken("no node fails", template, node.id)
+        if node.driver.replica.is_diverged:
+            self.broken("no false alarm", "node %d is told that its store has diverged", node.id)
         fresh.clear()
 
     @property

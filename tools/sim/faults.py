@@ -30,6 +30,21 @@ DRIFT_MAX_PPM = 9000  # two clocks may differ in rate by `drift_percent`, 2 by d
 _KIND = "kind_"  # prefix of the methods that define a kind of fault
 _SHARE = 0.5  # of the runs that have a given kind of fault
 _SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
+_SHARES["settings"] = 0.3
+# What the owner of a cluster may change. Nodes that differ in the last four do not work together.
+_EDITS = (
+    "relay=false",
+    "rate=far",
+    "planned_voters=1",
+    "planned_voters=7",
+    "ephemeral_s=1",
+    "vote=false",
+    "name=shed",
+    "bytes_max=100",
+    "bytes_max=6000",
+    "election_min_ms=600 election_max_ms=1200 heartbeat_ms=200",
+    "drift_percent=10",
+)
 _JUMP_MAX_MS = 1500
 _SILENT_US = 400_000  # after this time, a leader knows that a node is silent
 _TEST_US = 500_000  # longer than a lease and an election together
@@ -241,6 +256,10 @@ class RandomFaults:
             self.world.lock(node_id)
         self._every(15_000 - 10_000 * strength, self._isolate_holder)
 
+    def kind_settings(self, strength):
+        """Give one node after another an edited config, or their first one again."""
+        self._every(10_000 - 7000 * strength, self._roll_out)
+
     # Scheduling and implementation of the faults.
 
     def _every(self, mean_ms, action, *draws):
@@ -338,6 +357,19 @@ class RandomFaults:
         """Move a node, perhaps out of range."""
         x, y = self._random_position()
         self.world.place(self._any_node(), 2 * x, 2 * y)
+
+    def _roll_out(self):
+        random = self.random
+        words = " ".join(random.sample(_EDITS, random.choice((0, 0, 1, 1, 3)))).split()
+        apart_us = random.choice((1, 100_000, 1_000_000))
+        for position, node_id in enumerate(random.sample(self._ids, len(self._ids))):
+            if random.random() < 0.8 and self.world.now_us + position * apart_us < self._end_us:
+                self._later(position * apart_us, self._configure, node_id, words)
+
+    def _configure(self, node_id, words):
+        if self.world.checks.committed:  # or the cluster could be created with another capacity
+            self.world.configure(node_id, *([words] if words else []))
+            self.world.restart(node_id)
 
     def _crash_all(self):
         for node_id in self._ids:

@@ -228,17 +228,17 @@ class SimulatedNode:
 
     Args:
         world: The World that runs the node.
-        config: The node's Config.
+        settings: The contents of its config file.
         mac: Its MAC address.
         drift: How much faster its clock runs, in parts per million.
         joined: True to start as a member, with an identity and an empty log.
     """
 
-    config_class = Config
-
-    def __init__(self, world, config, mac, drift=0, joined=True):
+    def __init__(self, world, settings, mac, drift=0, joined=True):
         self.world = world
-        self.config = config
+        self.first_settings = settings
+        self.is_reconfigured = False  # `config` is made from other settings
+        self.config = config = Config(settings)
         self.id = config.id
         self.mac = mac
         self.identity = MemoryIdentity(chip_of(mac))
@@ -359,6 +359,7 @@ class SimulatedNode:
                 self, self.clock_ms, self.random_below, *actions, self.config.watchdog_s * 500
             )
         self.channel = self.identity.channel() or self.config.channel
+        self.rate = self.config.rate
         epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
         self.shift_clock(epoch_age_ms)
         driver = Driver(

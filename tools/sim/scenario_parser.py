@@ -4,8 +4,9 @@ Upper-case words are arguments. `A..` is one node, several nodes, or `all`; the 
 for each.
 """
 
+import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import product
 from typing import Any, NamedTuple
@@ -42,6 +43,18 @@ def _read_ms(word):
 def milliseconds(ms: float) -> str:
     """Format `ms` as a scenario time, exact to the microsecond: 12.5ms."""
     return ("%.3f" % ms).rstrip("0").rstrip(".") + "ms"
+
+
+def read_settings(words: Iterable[str]) -> dict[str, Any]:
+    """Parse `name=value` words. Raises CommandError."""
+    settings = {}
+    for word in words:
+        name, equals, value = word.partition("=")
+        if not equals:
+            raise CommandError("'%s' is not a setting: write name=value" % word)
+        is_text = value.isalpha() and value not in ("true", "false")
+        settings[name] = value if is_text else json.loads(value)
+    return settings
 
 
 def _read_groups(text):

@@ -21,7 +21,7 @@ from raftnow.raft.message import (
 from raftnow.tools.sim.actions import Actions, Proposal
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.scenario_output import ScenarioOutput, SentFrame, check_kind
-from raftnow.tools.sim.scenario_parser import ALL, LAST, CommandError, find, form
+from raftnow.tools.sim.scenario_parser import ALL, LAST, CommandError, find, form, read_settings
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
 
@@ -180,7 +180,7 @@ class ScenarioRunner(ScenarioOutput):
         """
         check_size(count)
         joined = "blank" not in words[:1]
-        settings = dict(_setting(word) for word in words[0 if joined else 1 :])
+        settings = read_settings(words[0 if joined else 1 :])
         given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}
         given = {"seed": 1, "boot_spread_ms": 0, **given}
         if "mhz" in settings:
@@ -374,13 +374,6 @@ class ScenarioRunner(ScenarioOutput):
                 if rule.keep:
                     self._held += [(frame, nodes[station.mac].id) for station in taken]
         return stations
-
-
-def _setting(word):
-    name, equals, value = word.partition("=")
-    if not equals:
-        raise CommandError("'%s' is not a setting: write name=value" % word)
-    return name, value if value.isalpha() else int(value)
 
 
 METHODS = [

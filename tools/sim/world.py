@@ -122,10 +122,9 @@ class World(Actions):
 
     def _new_node(self, number, joined=False, **settings):
         mac = mac_of(number)
-        node_class = self.node_class(number)
-        config = node_class.config_class(self.config_of(number) | settings)
+        settings = self.config_of(number) | settings
         drift = self.random.randint(-self.drift_ppm, self.drift_ppm)
-        node = node_class(self, config, mac, drift, joined)
+        node = self.node_class(number)(self, settings, mac, drift, joined)
         self.nodes[number] = self.by_mac[mac] = node
         self.air.station(mac, on=False)
         return node

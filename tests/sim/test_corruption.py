@@ -1,0 +1,61 @@
+"""A damaged store is found under any load, on any node, and only there.
+
+That no healthy node is ever stopped is also an invariant of every simulator run.
+"""
+
+from random import Random
+
+import pytest
+
+from raftnow.firmware.store.encoding import LOCK
+from raftnow.firmware.store.kvstore import add_command, set_command
+from raftnow.tools.build import ROOT
+from raftnow.tools.demo.world import AppWorld, Unchecked
+
+FOUND_MS = 10_000
+PUMP_PIN = 5
+
+
+class UncheckedWorld(AppWorld):
+    checks_class = Unchecked  # they would report the damage at once
+
+
+def pumping(world: AppWorld) -> list[int]:
+    return [node.id for node in world.alive() if node.outputs.get(PUMP_PIN, {}).get("level")]
+
+
+def diverged(world: AppWorld) -> list[int]:
+    return [node.id for node in world.alive() if node.running.replica.is_diverged]
+
+
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 13))]
+)
+def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
+    random = Random(seed)
+    world = UncheckedWorld(lambda node, text: None, seed, random.choice((3, 4, 6)), voters=5)
+    world.own_app = {"pump": (ROOT / "examples" / "pump.py").read_bytes()}
+    world.lose(random.choice((0, 0.1)))
+    pause_us = round(10 ** random.uniform(4.3, 6.5))  # from 50 writes per second to hardly any
+
+    def write(_=None):
+        world.propose(random.choice(list(world.nodes)), add_command("count", 1))
+        world.at(world.now_us + pause_us, write, None)
+
+    write()
+    world.run(4000)
+    victim = random.choice((world.leader(), *pumping(world), random.choice(list(world.nodes))))
+    world.nodes[victim].running.state_machine.apply(set_command("damage", True))
+    assert world.run_until_true(lambda: diverged(world), FOUND_MS) == [victim]
+    world.run(600)
+    assert victim not in pumping(world)
+    world.run(4000)
+    assert diverged(world) == [victim] and pumping(world) not in ([], [victim])
+    store = world.nodes[victim].running.state_machine
+    assert store.get("damage") and store.leases()[LOCK + b"pump"]
+
+    world.nodes[victim].running.corruption.repair()
+    assert world.run_until_true(lambda: not world.nodes[victim].alive, FOUND_MS)
+    world.run(6000)
+    assert diverged(world) == [] and world.nodes[victim].running.replica.is_current()
+    assert "damage" not in world.stores()[victim] and world.stores()[victim]["count"]
