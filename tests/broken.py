@@ -1,23 +1,18 @@
-"""Firmware with some lines removed, for checking that a test detects the bug."""
+"""Firmware with a bug from the mutant catalogue, for checking that a test detects it."""
 
 import shutil
+from pathlib import Path
 
 from raftnow.tools.build import FOLDERS, ROOT
-
-# The lines in firmware/storage/journal.py that write log entries and the applied index to flash.
-# From the applied index, a node would notice that entries are missing.
-ENTRIES_ARE_KEPT = "self._append(_ENTRIES, end - _HEAD)", "self._append(_APPLIED, 4)"
+from rigs.mutants.campaign import catalogue
 
 
-def without(lines, module, folder):
-    """Copy the firmware to `folder` without `lines` in firmware/`module`.py; return `folder`."""
-    for name in FOLDERS:
-        shutil.copytree(ROOT / name, folder / name)
+def mutated_firmware(name: str, folder: Path) -> Path:
+    """Copy the firmware to `folder` with the mutant `name` applied, and return `folder`."""
+    for each in FOLDERS:
+        shutil.copytree(ROOT / each, folder / each)
     shutil.copy(ROOT / "boot.py", folder)
-    path = folder / "firmware" / (module + ".py")
-    text = path.read_text()
-    for line in lines:
-        assert text.count(line) == 1
-        text = text.replace(line, "pass")
-    path.write_text(text)
+    [mutant] = (mutant for mutant in catalogue() if mutant.name == name)
+    for file, text in mutant.texts().items():
+        (folder / file).write_text(text, "utf-8")
     return folder

@@ -12,6 +12,7 @@ import signal
 import sys
 
 from raftnow.tools.sim.mutants import MutatedSources
+from rigs.mutants.killers import Killer
 
 _MEMORY = 2 << 30  # bytes; a mutant that needs more is detected by its MemoryError
 
@@ -20,8 +21,7 @@ with contextlib.suppress(OSError, ValueError):  # not every system has this limi
 signal.setitimer(signal.ITIMER_PROF, float(sys.argv[1]))
 sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
 
-from rigs.mutants.killers import run_killer  # noqa: E402  imports the mutated modules
 
 for killer in sys.argv[2:]:
-    noticed, seen = run_killer(killer)
+    noticed, seen = Killer.parse(killer).run()
     print(json.dumps({"killer": killer, "noticed": noticed, "seen": seen}), flush=True)

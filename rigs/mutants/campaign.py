@@ -13,6 +13,7 @@ from multiprocessing.pool import ThreadPool
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo import bugs
 from raftnow.tools.sim.mutants import CatalogueError, Mutant, read_catalogue
+from rigs.mutants.killers import Killer
 
 CATALOGUES = (bugs.MUTANTS, pathlib.Path(__file__).with_name("catalogue.txt"))
 LIMIT_S = 300  # of CPU time; a mutant that needs more hangs, which counts as detected
@@ -25,11 +26,13 @@ class Trial:
     Attributes:
         mutant: The mutant, or None for the unmodified firmware.
         noticed: {killer: the failure that it reported}.
+        missed: {killer: what it saw instead}.
         hangs: Whether the time limit was exceeded.
     """
 
     mutant: Mutant | None
     noticed: dict[str, str] = field(default_factory=dict)
+    missed: dict[str, str] = field(default_factory=dict)
     hangs: bool = False
 
     @property
@@ -42,10 +45,8 @@ class Trial:
         """Format the result for the progress output."""
         mutant = self.mutant
         assert mutant is not None
-        told = [
-            "%s: %s" % (killer, self.noticed.get(killer, "DID NOT NOTICE"))
-            for killer in mutant.killers
-        ]
+        told = ["%s: %s" % pair for pair in self.noticed.items()]
+        told += ["%s: DID NOT NOTICE: %s" % pair for pair in self.missed.items()]
         mark = "killed" if self.killed else "ALIVE "
         text = "%s  %s (%s)\n            " % (mark, mutant.name, mutant.source)
         return text + ("hangs" if self.hangs else "; ".join(told))
@@ -71,7 +72,7 @@ def mutants(only="", on_progress=None):
     chosen = [mutant for mutant in catalogue() if only in mutant.name]
     killers = {killer for mutant in chosen for killer in mutant.killers}
     # `make fuzz` covers the seeds on the unmodified firmware; here they would take too long.
-    sound = _tried((None, sorted(one for one in killers if "seeds:" not in one)))
+    sound = _tried((None, sorted(one for one in killers if not Killer.parse(one).is_fuzz)))
     for killer, seen in sound.noticed.items():
         on_progress("the real core: %s: %s" % (killer, seen))
     work = [(mutant, mutant.killers) for mutant in chosen]
@@ -106,4 +107,5 @@ def _tried(work):
         name = mutant.name if mutant else "the real core"
         raise CatalogueError("the checker of '%s' failed: %s" % (name, last))
     trial.noticed = {a["killer"]: a["seen"] for a in answers if a["noticed"]}
+    trial.missed = {a["killer"]: a["seen"] for a in answers if not a["noticed"]}
     return trial

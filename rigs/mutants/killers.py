@@ -1,60 +1,105 @@
-"""The kinds of killers: scenarios, portable tests, and fuzz runs without and with the API."""
+"""Killers: the tests that must detect a mutant. The catalogue names them in one of these ways:
+
+    test_log_is_bounded                      a test anywhere in tests/portable must fail
+    stale_tail                               this scenario must fail, or print something else
+    stale_tail (log matching)                this scenario must violate that property
+    fuzz api (api lock)                      a fuzz run of this profile must violate that property
+
+Board code is imported only when a killer needs it, and so after the mutant has been installed.
+"""
 
 import functools
 import importlib
+import re
+import traceback
+from collections.abc import Callable
+from dataclasses import dataclass
 
-from raftnow.tools.sim import campaign
-from rigs import api_runs, scenarios
+from raftnow.tools.build import ROOT
 
-SEEDS = 120  # at most this many fuzz runs are tried, until one violates the invariant
+SEEDS = 120  # at most this many fuzz runs are tried, until one violates the property
 SEED_S = 15
 _NODES = (3, 5)
+# The new code of a mutant uses something that has been renamed. Every test would fail.
+_OUTDATED = re.compile(r"^(NameError|ImportError|AttributeError): (?!'NoneType').*", re.MULTILINE)
 
 
-def scenario(name):
-    """Play a scenario, and return what is wrong with its output, or None."""
-    scenario = scenarios.named(name)
-    if scenario.played() != scenario.text:
-        return "prints something else"
-    return None
+@dataclass(frozen=True)
+class Killer:
+    """A killer, and the property that it must find violated; "" if any failure will do."""
 
+    name: str
+    violates: str
 
-def portable(name):
-    """Run a test of tests/portable/, which raises if it fails."""
-    module, _, test = name.rpartition(".")
-    getattr(importlib.import_module("tests.portable." + module), test)()
+    @classmethod
+    def parse(cls, text: str) -> "Killer":
+        """Return the killer that the catalogue names with `text`."""
+        name, _, violates = text.removesuffix(")").partition(" (")
+        return cls(name, violates)
 
+    @property
+    def is_fuzz(self) -> bool:
+        return self.name.startswith("fuzz ")
 
-def seeds(name, run=campaign.run):
-    """Fuzz until this invariant, or `any`, is violated. Return the seed and invariant, or None."""
-    wanted = name.replace("_", " ")
-    for seed in range(1, SEEDS + 1):
-        broken = _broken_by(seed, run)
-        if broken is not None and wanted in (broken, "any"):
-            return "seed %d: %s" % (seed, broken)
-    return None
+    @property
+    def is_scenario(self) -> bool:
+        return not self.is_fuzz and not self.name.startswith("test_")
 
+    def find(self) -> Callable[[], tuple[bool, str]]:
+        """Return the function that `run` calls. Raises LookupError if there is no such killer."""
+        if self.is_fuzz:
+            from raftnow.tools.sim import campaign
+            from rigs import api_runs
 
-def api_seeds(name: str) -> str | None:
-    """As `seeds`, with apps that call the API."""
-    return seeds(name, api_runs.run)
+            run = {"basic": campaign.run, "api": api_runs.run}[self.name.split()[1]]
+            return functools.partial(self._fuzz, run)
+        if self.is_scenario:
+            from rigs import scenarios
+
+            return functools.partial(self._play, scenarios.named(self.name))
+        modules = _portable_tests().get(self.name, [])
+        if len(modules) != 1:
+            raise LookupError("%s is in %d files of tests/portable" % (self.name, len(modules)))
+        return functools.partial(self._test, getattr(importlib.import_module(*modules), self.name))
+
+    def run(self) -> tuple[bool, str]:
+        """Return (whether the killer detects a bug, what it saw). Raises LookupError."""
+        attempt = self.find()
+        try:
+            return attempt()
+        except Exception as error:
+            if outdated := _OUTDATED.search(traceback.format_exc()):
+                return False, outdated[0]
+            text = (str(error).splitlines() or [""])[0]
+            violated = getattr(error.__cause__, "property", "")
+            return self.violates in ("", violated), "%s: %s" % (type(error).__name__, text[:160])
+
+    def _test(self, test: Callable[[], None]) -> tuple[bool, str]:
+        test()
+        return False, "passes"
+
+    def _play(self, scenario) -> tuple[bool, str]:
+        if scenario.played() == scenario.text:
+            return False, "passes"
+        return not self.violates, "prints something else"
+
+    def _fuzz(self, run: Callable[..., dict]) -> tuple[bool, str]:
+        others = set()
+        for seed in range(1, SEEDS + 1):
+            result = run(seed, _NODES[seed % 2], SEED_S)
+            if not result["ok"]:
+                if result["violation"]["property"] == self.violates:
+                    return True, "seed %d" % seed
+                others.add(result["violation"]["property"])
+        return False, "violates " + (", ".join(sorted(others)) or "nothing")
 
 
 @functools.cache
-def _broken_by(seed, run):
-    result = run(seed, _NODES[seed % 2], SEED_S)
-    return None if result["ok"] else result["violation"]["property"]
-
-
-def run_killer(killer):
-    """Run a killer, and return (whether it detected a bug, what it reported)."""
-    kind, colon, name = killer.partition(":")
-    try_it = (
-        {"portable": portable, "seeds": seeds, "api_seeds": api_seeds}[kind] if colon else scenario
-    )
-    try:
-        seen = try_it(name if colon else killer)
-    except Exception as error:
-        text = (str(error).splitlines() or [""])[0]
-        seen = "%s: %s" % (type(error).__name__, text[:160])
-    return seen is not None, seen
+def _portable_tests() -> dict[str, list[str]]:
+    """Return {name of a test: the modules that have it}, without importing them."""
+    found = {}
+    for path in (ROOT / "tests" / "portable").rglob("test_*.py"):
+        module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+        for name in re.findall(r"^def (test_\w+)", path.read_text("utf-8"), re.MULTILINE):
+            found.setdefault(name, []).append(module)
+    return found

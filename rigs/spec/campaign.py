@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from rigs import scenarios
 from rigs.mutants.campaign import catalogue
+from rigs.mutants.killers import Killer
 from rigs.spec import searches, tlc, validation
 
 RESULTS = tlc.FOLDER / "results.json"
@@ -93,12 +94,13 @@ def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
 
 def _mutants(progress: Progress) -> dict:
     """Validate, for each mutant of the core, the scenarios that kill it and one fuzz run."""
-    mutants = [m for m in catalogue() if any(file.startswith("raft/") for file, _, _ in m.changes)]
+    mutants = [m for m in catalogue() if any(file.startswith("raft/") for file in m.texts())]
     traces: dict[str, dict] = {}  # by their events, because many mutants do not affect a run
     keys = {}
     for mutant in mutants:
         progress("recording: " + mutant.name)
-        runs = [killer for killer in mutant.killers if ":" not in killer] + [_MUTANT_SEED]
+        killers = map(Killer.parse, mutant.killers)
+        runs = [killer.name for killer in killers if killer.is_scenario] + [_MUTANT_SEED]
         recorded = {str(t["events"]): t for t in validation.record(runs, mutant.texts())}
         keys[mutant.name] = list(recorded)
         traces |= recorded

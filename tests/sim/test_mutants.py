@@ -4,29 +4,23 @@ import re
 
 import pytest
 
-from raftnow.tools.build import ROOT
+from raftnow.tools.sim import mutants
 from raftnow.tools.sim.mutants import CatalogueError
-from rigs import scenarios
 from rigs.mutants import campaign
 from rigs.mutants.campaign import catalogue
+from rigs.mutants.killers import Killer
 
 HEAD = """== %s
 source: here
 killers: %s
 """
-COUNTED = """raft/state.py
--        if index <= self.commit_index or self.log.term_at(index) != self.term:
-+        if index <= self.commit_index:
+COUNTED = """in commit_if_majority
+- self.log.term_at(index) != self.term
++ False
 """
-NEUTRAL = """raft/state.py
-         matched.sort()
-+        matched.sort()
-"""
-ENDLESS = """raft/state.py
-         matched.sort()
-+        while matched:
-+            matched.sort()
-"""
+SORT = "in commit_if_majority\n- matched.sort()\n"
+NEUTRAL = SORT + "+ matched = sorted(matched)\n"
+ENDLESS = SORT + "+ while matched:\n+     matched.sort()\n"
 
 
 @pytest.fixture
@@ -47,22 +41,16 @@ def run_mutants(only=""):
 
 
 @pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)
-def test_each_patch_fits_the_present_core(mutant):
-    for file, text in mutant.texts().items():
-        compile(text, file, "exec")
-
-
-@pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)
-def test_each_killer_exists(mutant):
-    """A misspelled killer fails on any core, and so would appear to kill the mutant."""
+def test_each_mutant_applies_and_its_killers_exist(mutant):
+    assert mutant.texts()
     for killer in mutant.killers:
-        kind, colon, name = killer.partition(":")
-        if kind == "portable":
-            module, _, test = name.partition(".")
-            text = (ROOT / "tests" / "portable" / (module + ".py")).read_text()
-            assert "\ndef %s()" % test in text, killer
-        else:
-            assert kind in ("seeds", "api_seeds") if colon else scenarios.named(killer), killer
+        Killer.parse(killer).find()
+
+
+@pytest.mark.parametrize("killer", ["nothing", "test_nothing", "fuzz nothing (store)"])
+def test_unknown_killer_is_an_error_and_no_kill(killer):
+    with pytest.raises(LookupError):
+        Killer.parse(killer).run()
 
 
 def test_a_mutant_of_the_catalogue_is_killed_by_its_scenario():
@@ -72,11 +60,26 @@ def test_a_mutant_of_the_catalogue_is_killed_by_its_scenario():
 
 
 def test_mutant_survives_unless_every_killer_detects_it(given):
-    killers = "figure_8_not_committed first_start"
+    killers = "figure_8_not_committed, first_start"
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
     result, lines = run_mutants("counted")
     assert not result["ok"] and result["survivors"] == ["counted"]
     assert "first_start: DID NOT NOTICE" in lines[0] and result["mutants"] == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "killer, change",
+    [
+        ("figure_8_not_committed (election safety)", COUNTED),
+        ("first_start", SORT + "+ renamed.sort()\n"),
+        ("test_an_entry_of_an_older_term_is_not_counted", SORT + "+ self.renamed.sort()\n"),
+    ],
+    ids=["another property", "unknown name", "unknown attribute"],
+)
+def test_failure_for_another_reason_is_no_kill(given, killer, change):
+    given(HEAD % ("a", killer) + change)
+    assert run_mutants()[0]["survivors"] == ["a"]
 
 
 @pytest.mark.slow
@@ -102,7 +105,7 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monk
 
 
 SOUND = HEAD % ("a", "first_start") + COUNTED
-SHAPE = "txt:1: a mutant needs a name, source, killers, a file"
+SHAPE = "txt:1: a mutant needs a name, source, killers, and the lines"
 
 
 @pytest.mark.parametrize(
@@ -119,9 +122,49 @@ def test_malformed_catalogue_error_names_the_line(given, text, what):
         catalogue()
 
 
-@pytest.mark.parametrize("change", ["-nowhere\n+x\n", "-\n+x\n", "+x = 1\n"])
-def test_old_lines_must_be_in_the_file_exactly_once(given, change):
-    given(HEAD % ("a", "first_start") + "raft/log.py\n" + change)
-    (mutant,) = catalogue()
-    with pytest.raises(CatalogueError, match=r"txt:1: mutant 'a': its old lines are \d+ times in"):
-        mutant.texts()
+MOVED = """
+class Log:
+    def cut(self, index):
+        if index:
+            self.size = "é" and min(
+                self.size,  # why
+                (index - 1),
+            )
+            self.save(index)
+"""
+
+
+@pytest.fixture
+def mutated(given, monkeypatch):
+    """Return a function that applies changes to MOVED."""
+    monkeypatch.setattr(mutants, "_sources", lambda: {"firmware/new/place.py": MOVED})
+
+    def mutate(changes):
+        given(HEAD % ("a", "first_start") + changes)
+        return catalogue()[0].texts()["firmware/new/place.py"]
+
+    return mutate
+
+
+def test_mutant_does_not_depend_on_files_formatting_or_comments(mutated):
+    expression = "in cut\n- min(self.size, index - 1)\n+ 1 or 2\n"
+    statement = "in Log.cut\n- self.save(index)\n+ if index > 1:\n+     return\n"
+    assert mutated(expression + statement).splitlines()[4:] == [
+        '            self.size = "é" and (1 or 2)',
+        "            if index > 1:",
+        "                return",
+    ]
+
+
+@pytest.mark.parametrize(
+    "change, what",
+    [
+        ("in cut\n- index\n+ 0\n", "`index` is 3 times in cut: quote more"),
+        ("in Other.cut\n- index - 1\n+ 0\n", "`index - 1` is not in Other.cut, but in Log.cut"),
+        ("in cut\n- index - 2\n+ 0\n", "`index - 2` is not in cut, but in no function"),
+        ("in cut\n- index - 1\n+ pass\n", "invalid syntax"),
+    ],
+)
+def test_change_that_does_not_apply_is_explained(mutated, change, what):
+    with pytest.raises(CatalogueError, match=re.escape("txt:1: mutant 'a': " + what)):
+        mutated(change)

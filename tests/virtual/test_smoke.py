@@ -8,7 +8,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
 from raftnow.tools.build import ROOT
 from rigs.virtual.cluster import VirtualCluster
-from tests.broken import ENTRIES_ARE_KEPT, without
+from tests.broken import mutated_firmware
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.needs("micropython")
@@ -22,7 +22,7 @@ def test_acknowledged_writes_survive_failover_and_a_power_cut():
 
 @pytest.mark.slow
 def test_firmware_that_saves_no_entries_loses_every_write(tmp_path):
-    assert lost_writes(without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path)) == [WRITES]
+    assert lost_writes(mutated_firmware("entries are not persisted", tmp_path)) == [WRITES]
 
 
 def lost_writes(root: Path) -> list[int]:

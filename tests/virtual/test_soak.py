@@ -18,7 +18,7 @@ from rigs import __main__ as rigs
 from rigs.virtual.soak import soak
 from rigs.virtual.soak.clients import Notes
 from rigs.virtual.soak.nemesis import FAULTS, schedule
-from tests.broken import ENTRIES_ARE_KEPT, without
+from tests.broken import mutated_firmware
 
 POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
 
@@ -45,7 +45,7 @@ def test_short_soak_passes(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
 def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
-    root = without(ENTRIES_ARE_KEPT, "storage/journal", tmp_path)
+    root = mutated_firmware("entries are not persisted", tmp_path)
     monkeypatch.setattr(soak, "schedule", lambda *_: [(0, "blackout"), (0, "heal")])
     monkeypatch.setattr(soak, "CLIENTS_A_LINK", 0)  # so that no snapshot saves the only write
     said = []

@@ -1,29 +1,34 @@
 """Mutants: copies of the firmware with a known bug. The demo uses a few of them for lessons.
 
-A catalogue is a text file with entries like this one, which is a patch without line numbers:
+A catalogue is a text file with entries like this one:
 
     == an old term is committed by counting
     source: logcabin#44; §5.4.2, Figure 8
-    killers: figure_8_not_committed
-    raft/state.py
-    -        if index <= self.commit_index or self.log.term_at(index) != self.term:
-    +        if index <= self.commit_index:
+    killers: figure_8_not_committed (leader completeness), test_old_entry_is_not_counted
+    in commit_if_majority
+    - self.log.term_at(index) != self.term
+    + False
 
-`source` says where the bug was seen, and `killers` names the tests that must detect it. The context
-lines and the lines marked `-` must occur exactly once in the file.
+`source` says where the bug was seen, and `killers` names the tests that must detect it. Each `in`
+names a function, or `Class.method`, anywhere in raft/ or firmware/. The line marked `-` is an
+expression or a simple statement that occurs exactly once there, and the lines marked `+` replace
+it. Code is compared as syntax trees, so files, formatting and comments do not matter.
 """
 
+import ast
+import functools
 import importlib.abc
 import importlib.util
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from raftnow.tools.build import ROOT
 
 FOLDERS = ("raft", "firmware")
-_MUTANT = re.compile(r"(.+)\nsource: (.+)\nkillers: (.+)\n((?:(?:raft/|firmware/|[-+ ]).*\n|\n)+)")
-_FILE = re.compile(r"^((?:%s)/.+)\n" % "|".join(FOLDERS), re.MULTILINE)
+_CHANGE = re.compile(r"in ([\w.]+)\n- (.+)\n((?:\+ .+\n)+)")
+_MUTANT = re.compile(r"(.+)\nsource: (.+)\nkillers: (.+)\n((?:%s)+)\n*" % _CHANGE.pattern)
 
 
 class CatalogueError(Exception):
@@ -32,14 +37,14 @@ class CatalogueError(Exception):
 
 @dataclass
 class Mutant:
-    """A patch that introduces a known bug.
+    """A change that introduces a known bug.
 
     Attributes:
         name: A description of the bug, unique within the catalogue.
         location: Its file and line in the catalogue.
         source: Where the bug was seen.
         killers: The tests that must detect it.
-        changes: (file, old lines, new lines), in order.
+        changes: (function, old code, new code).
     """
 
     name: str
@@ -49,19 +54,21 @@ class Mutant:
     changes: list[tuple[str, str, str]]
 
     def texts(self) -> dict[str, str]:
-        """Return {file: patched source}.
+        """Return {file: mutated source}.
 
         Raises:
-            CatalogueError: The old lines do not occur exactly once in the file.
+            CatalogueError: A change is not valid Python, or its old code does not occur exactly
+                once in its function.
         """
+        try:
+            edits = [_edit(*change) for change in self.changes]
+        except (LookupError, SyntaxError) as error:
+            raise CatalogueError("%s: mutant '%s': %s" % (self.location, self.name, error))
         texts = {}
-        for file, old, new in self.changes:
-            text = texts.get(file) or (ROOT / file).read_text("utf-8")
-            if not old or text.count(old) != 1:
-                what = "mutant '%s': its old lines are %d times in %s, not once: copy them again"
-                what %= self.name, text.count(old), file
-                raise CatalogueError("%s: %s" % (self.location, what))
-            texts[file] = text.replace(old, new)
+        # From the end, so that an edit does not move those that are left.
+        for file, begin, end, code in sorted(edits, reverse=True):
+            text = texts.get(file, _sources()[file])
+            texts[file] = text[:begin] + code + text[end:]
         return texts
 
 
@@ -89,20 +96,88 @@ def read_catalogue(path: Path) -> list[Mutant]:
         read = _MUTANT.fullmatch(part)
         location = "%s:%d" % (path, number)
         if read is None:
-            what = "a mutant needs a name, source, killers, a file, and changed lines"
+            what = "a mutant needs a name, source, killers, and the lines 'in', '-' and '+'"
             raise CatalogueError("%s: %s" % (location, what))
-        name, source, killers, patch = read.groups()
+        name, source, killers, patch = read.group(1, 2, 3, 4)
         if name in found:
             raise CatalogueError("%s: there are two mutants '%s': rename one" % (location, name))
-        _, *changes = _FILE.split(patch)
         changes = [
-            (file, _marked(lines, " -"), _marked(lines, " +"))
-            for file, lines in zip(changes[::2], changes[1::2], strict=True)
+            (function, old, "\n".join(line[2:] for line in new.splitlines()))
+            for function, old, new in _CHANGE.findall(patch)
         ]
-        found[name] = Mutant(name, location, source, killers.split(), changes)
+        found[name] = Mutant(name, location, source, killers.split(", "), changes)
         number += part.count("\n")
     return list(found.values())
 
 
-def _marked(lines, marks):
-    return "".join(line[1:] for line in lines.splitlines(True) if line[0] in marks)
+def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
+    """Return (file, begin, end, code): the code replaces that range of characters.
+
+    Raises:
+        LookupError: `old` does not occur exactly once in `function`.
+        SyntaxError: `new` cannot take its place.
+    """
+    found = list(_occurrences(old, function))
+    if len(found) > 1:
+        raise LookupError("`%s` is %d times in %s: quote more of it" % (old, len(found), function))
+    if not found:
+        places = ", ".join(sorted({name for _, name, _ in _occurrences(old)})) or "no function"
+        raise LookupError("`%s` is not in %s, but in %s" % (old, function, places))
+    [(file, _, node)] = found
+    if isinstance(node, ast.expr):
+        ast.parse(new, mode="eval")
+        code = "(%s)" % new
+    else:
+        ast.parse(new)
+        code = new.replace("\n", "\n" + " " * node.col_offset)
+    text = _sources()[file]
+    assert node.end_lineno is not None and node.end_col_offset is not None
+    begin = _offset(text, node.lineno, node.col_offset)
+    return file, begin, _offset(text, node.end_lineno, node.end_col_offset), code
+
+
+def _occurrences(code: str, function: str = "") -> Iterator[tuple[str, str, ast.expr | ast.stmt]]:
+    """Yield (file, function, node) for each occurrence of `code` in `function`, or else in any."""
+    wanted = ast.unparse(ast.parse(code))
+    definition = "def " + function.rpartition(".")[2]
+    for file, text in _sources().items():
+        if definition not in text:
+            continue  # parsing is the slow part
+        for name, tree in _functions(text):
+            if not function or function in (name, name.rpartition(".")[2]):
+                yield from ((file, name, node) for node in _matches(tree, wanted))
+
+
+def _matches(tree: ast.AST, wanted: str) -> Iterator[ast.expr | ast.stmt]:
+    for node in ast.iter_child_nodes(tree):
+        is_compound = isinstance(node, ast.stmt) and hasattr(node, "body")
+        if isinstance(node, ast.expr | ast.stmt) and not is_compound:
+            if ast.unparse(node) == wanted:
+                yield node
+                continue
+        yield from _matches(node, wanted)
+
+
+def _offset(text: str, line: int, column: int) -> int:
+    """Return the index in `text` of a position in a syntax tree, whose columns count bytes."""
+    *before, last = text.split("\n")[:line]
+    return sum(len(each) + 1 for each in before) + len(last.encode()[:column].decode())
+
+
+@functools.cache
+def _functions(text: str) -> list[tuple[str, ast.AST]]:
+    """Return (`function` or `Class.method`, its syntax tree) for all those of a module."""
+    found = []
+    for node in ast.parse(text).body:
+        is_class = isinstance(node, ast.ClassDef)
+        prefix, parts = (node.name + ".", node.body) if is_class else ("", [node])
+        for part in parts:
+            if isinstance(part, ast.FunctionDef | ast.AsyncFunctionDef):
+                found.append((prefix + part.name, part))
+    return found
+
+
+@functools.cache
+def _sources() -> dict[str, str]:
+    paths = sorted(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
+    return {path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in paths}
