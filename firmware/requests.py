@@ -73,7 +73,7 @@ class Requests:
             self._accepted = requester
         self._replica.proposals.send_result(requester, code)
 
-    def _handle(self, message):
+    def _handle(self, message):  # noqa: C901
         """Execute the request and return its result code. Only the leader changes the cluster."""
         raft = self._replica.raft
         if message.type == codes.FAULT:

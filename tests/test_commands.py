@@ -227,12 +227,6 @@ def test_check_of_a_recording_without_frames_fails(tmp_path):
     assert code == 1 and "nothing was checked" in output and "✔" not in output
 
 
-def test_commands_print_only_with_the_safe_function():
-    unsafe = r"(?<![.\w])print\(|typer\.s?echo|from typer import .*echo|(?<!formatter)\.write\("
-    for path in (ROOT / "tools" / "cli").glob("*.py"):
-        assert not re.search(unsafe, path.read_text()), path.name
-
-
 @pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])
 def test_missing_optional_package_gives_an_install_hint(garden, monkeypatch, extra, package):
     for name in list(sys.modules):

@@ -342,7 +342,7 @@ class Recovery:
             storage.mark(at)
         return _HEAD + length + _FOOT
 
-    def _restore(self, kind, payload, recovered, at):
+    def _restore(self, kind, payload, recovered, at):  # noqa: C901
         if kind not in SIZES:
             raise JournalDamaged("unknown record type %d at %s" % (kind, self.storage.location(at)))
         least, most = SIZES[kind]

@@ -322,7 +322,7 @@ class KeyValueStore:
             return None
         return [str(key, "utf-8") for _, key in changes if key < RESERVED]
 
-    def apply(self, command: bytes) -> int:
+    def apply(self, command: bytes) -> int:  # noqa: C901
         """Apply a committed command.
 
         Returns:

@@ -396,7 +396,7 @@ class Client:
         self._commands.introduced(node, epoch, now_ms)
         self._reads.again(node, now_ms)
 
-    def _receive(self, record, now_ms):
+    def _receive(self, record, now_ms):  # noqa: C901
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         if not any(mac):

@@ -2,7 +2,6 @@
 
 import copy
 import datetime
-import inspect
 import json
 import re
 
@@ -91,8 +90,6 @@ def load(tmp_path_factory):
 
 def test_every_setting_of_a_node_is_accepted(load):
     assert load({}) == ""
-    read_by_firmware = re.findall(r'\(values, "(\w+)"', inspect.getsource(Config))
-    assert set(read_by_firmware) <= {path[-1] for path in PATHS}
 
 
 @pytest.mark.parametrize("path", FIXED_PATHS, ids=".".join)

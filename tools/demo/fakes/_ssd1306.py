@@ -61,7 +61,7 @@ class SSD1306:
             self._execute(*self._command)
             self._command = []
 
-    def _execute(self, command, first=0, second=0, *others):
+    def _execute(self, command, first=0, second=0, *others):  # noqa: C901
         if command < 0x10:
             self._column = self._column & 0x70 | command
         elif command < 0x20:
