@@ -14,9 +14,7 @@ NEIGHBOURS = const(3)  # firmware.radio.neighbours
 WEAR = const(4)  # firmware.health.counts
 APP_STATUS = const(5)  # firmware.apps.current
 GATEWAY_STATUS = const(6)  # firmware.gateway.gateway
-APP_CHUNKS = const(7)  # the APP_CHUNK of app `request` that starts at `offset`
-FIRMWARE = const(8)  # patch number and source hashes (firmware.apps.patches)
-CORRUPTION = const(9)  # u8: 1 if the store has diverged (firmware.corruption), otherwise 0
+CORRUPTION = const(7)  # u8: 1 if the store has diverged (firmware.corruption), otherwise 0
 
 # The operations that an ADMIN_REQUEST asks the leader to perform.
 ADMIN_TRANSFER = const(1)
@@ -26,12 +24,11 @@ ADMIN_DEMOTE = const(4)
 ADMIN_MOVE = const(5)
 ADMIN_RUN = const(6)
 ADMIN_FAILS = const(7)
-ADMIN_PATCH = const(8)
-ADMIN_GATEWAY_REPORT = const(9)
+ADMIN_GATEWAY_REPORT = const(8)
 # These are handled by any node, not only the leader.
-ADMIN_RESTART = const(10)
-ADMIN_DIVERGED = const(11)
-ADMIN_REPAIR = const(12)
+ADMIN_RESTART = const(9)
+ADMIN_DIVERGED = const(10)
+ADMIN_REPAIR = const(11)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message.

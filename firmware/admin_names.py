@@ -11,9 +11,8 @@ ADMIN_TEXTS = {
     admin.ADMIN_MOVE: "move the cluster to that channel",
     admin.ADMIN_RUN: "run that app on all nodes",
     admin.ADMIN_FAILS: "roll back an app that fails on most nodes",
-    admin.ADMIN_PATCH: "install that patch on all nodes",
     admin.ADMIN_GATEWAY_REPORT: "report that the sender can be the MQTT gateway",
-    admin.ADMIN_RESTART: "restart with that patch",
+    admin.ADMIN_RESTART: "restart the node",
     admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
     admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",
 }
@@ -27,9 +26,8 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_MOVE: "radio channel",
     admin.ADMIN_RUN: "app number",
     admin.ADMIN_FAILS: "app number",
-    admin.ADMIN_PATCH: "patch number",
     admin.ADMIN_GATEWAY_REPORT: "the sender's gateway state",
-    admin.ADMIN_RESTART: "patch number",
+    admin.ADMIN_RESTART: "the epoch of the node: in another one, it ignores the request",
     admin.ADMIN_DIVERGED: "applied index of the checkpoint",
     admin.ADMIN_REPAIR: "node id",
 }
@@ -42,8 +40,6 @@ PART_TEXTS = {
     admin.WEAR: "flash wear",
     admin.APP_STATUS: "app status",
     admin.GATEWAY_STATUS: "MQTT gateway status",
-    admin.APP_CHUNKS: "one chunk of an app or patch",
-    admin.FIRMWARE: "patch number and source hashes",
     admin.CORRUPTION: "one byte: 1 if the store has diverged",
 }
 

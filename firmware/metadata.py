@@ -9,8 +9,7 @@ from raftnow.raft.message import const
 CHANNEL = const(0)  # the radio channel (firmware.radio.channels)
 APP = const(1)  # number of the app that all nodes run (firmware.apps.current)
 PREVIOUS_APP = const(2)  # number of the app to roll back to if that one fails
-PATCH = const(3)  # number of the firmware patch
-GATEWAY = const(4)  # the active MQTT gateway: node id | appointment number << 8
+GATEWAY = const(3)  # the active MQTT gateway: node id | appointment number << 8
 
 
 def with_field(metadata: tuple[int, ...], field: int, value: int) -> tuple[int, ...]:

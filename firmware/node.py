@@ -3,12 +3,12 @@
 import select
 from time import sleep_ms, ticks_add, ticks_diff, ticks_ms
 
-from raftnow.firmware.driver import TICK_MS
 from raftnow.firmware.health import supervisor
 from raftnow.firmware.health.housekeeping import RadioCheck
 from raftnow.firmware.membership.recovery import MustRejoin
 from raftnow.raft.message import NOBODY, const
 
+TICK_MS = const(10)  # of the chip's scheduler: a sleep ends only at a tick
 WAIT_MAX_MS = const(50)  # then the LED and the app get a turn, even if nothing has happened
 _CHECK_MS = const(100)  # between two checks of the watchdog and the radio
 

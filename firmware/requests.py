@@ -39,6 +39,7 @@ class Requests:
         status,
         apps,
         corruption,
+        restarts,
         channels,
         gateway,
         neighbours,
@@ -50,6 +51,7 @@ class Requests:
         self._status = status
         self._apps = apps
         self._corruption = corruption
+        self._restarts = restarts
         self._channels = channels
         self._gateway = gateway
         self._neighbours = neighbours
@@ -86,7 +88,7 @@ class Requests:
             except ValueError:
                 return admin.NOT_A_VOTER
         elif message.operation == admin.ADMIN_RESTART:
-            self._apps.restart(message.argument)
+            self._restarts.request(message.argument)
         elif message.operation == admin.ADMIN_DIVERGED:
             self._corruption.mark_diverged()
         elif message.operation == admin.ADMIN_REPAIR:
@@ -99,8 +101,8 @@ class Requests:
             try:
                 if message.operation in _CHANGES:
                     membership.change_role(raft, message.argument, _CHANGES[message.operation])
-                elif message.operation in (admin.ADMIN_RUN, admin.ADMIN_PATCH):
-                    self._apps.activate(message.operation, message.argument)
+                elif message.operation == admin.ADMIN_RUN:
+                    self._apps.activate(message.argument)
                 elif message.operation == admin.ADMIN_FAILS:
                     self._apps.note_failure(message.sender, message.argument)
                 elif message.operation == admin.ADMIN_GATEWAY_REPORT:
@@ -124,9 +126,6 @@ class Requests:
         """Answer a POLL as soon as the state machine is recent enough for its read level."""
         replica = self._replica
         dst, request, offset, part = message.src, message.request, message.offset, message.part
-        if part == admin.APP_CHUNKS:
-            self._apps.deployment().on_poll(message)
-            return
         query = bytes(message.data)
         if message.level == codes.STALE:
             self._send_status(dst, request, part, offset, query, now_ms)
@@ -159,10 +158,6 @@ class Requests:
             data = b"" if self._gateway is None else self._gateway.status()
         elif part == admin.CORRUPTION:
             data = bytes([self._replica.is_diverged])
-        elif part == admin.FIRMWARE:
-            from raftnow.firmware.apps import patches
-
-            data = patches.status()
         elif part == admin.STORE and isinstance(self._replica.state_machine, KeyValueStore):
             reply = pages.reply(self._replica.state_machine, query)
             data, offset = b"".join(reply), 0

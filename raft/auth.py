@@ -134,10 +134,12 @@ class _Seal:
         body = frame[_BLOCK:]
         self._cipher(frame[:_BLOCK]).encrypt(body, body)
 
-    def decrypt(self, frame: memoryview, plain: memoryview) -> memoryview:
-        """Decrypt `frame` into `plain`, which has the same size, and return that."""
-        plain[:_BLOCK] = header = frame[:_BLOCK]
-        self._cipher(header).decrypt(frame[_BLOCK:], plain[_BLOCK:])
+    def open(self, sealed: memoryview, tag: memoryview, plain: memoryview) -> memoryview | None:
+        """If `tag` is right, decrypt `sealed` into `plain`, of the same size, and return that."""
+        if not _is_same_tag(tag, self.tag(sealed, plain)):
+            return None
+        plain[:_BLOCK] = header = sealed[:_BLOCK]
+        self._cipher(header).decrypt(sealed[_BLOCK:], plain[_BLOCK:])
         return plain
 
     def _cipher(self, header: memoryview) -> aes:
@@ -197,7 +199,7 @@ class SecretRing:
 
     def _seal_for(self, kind: int, secret_number: int) -> _Seal:
         """Return the seal for frame type `kind`, creating it on first use."""
-        is_discovery = kind == DISCOVER or kind == ANNOUNCE  # `in (...)` would allocate a tuple
+        is_discovery = kind in (DISCOVER, ANNOUNCE)
         slot = secret_number + _DISCOVERY if is_discovery else secret_number
         if slot not in self._seals:
             derived = is_discovery and not self._only_discovery
@@ -207,10 +209,10 @@ class SecretRing:
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
         """Encrypt the whole blocks `buf[:end]` in place, and write their 8-byte tag after them."""
-        buf = memoryview(buf)
+        sealed = memoryview(buf)[:end]
         seal = self._seal_for(buf[1], self.secret_number)
-        seal.encrypt(buf[:end])
-        buf[end : end + _TAG_SIZE] = seal.tag(buf[:end], self._scratch[:end])
+        seal.encrypt(sealed)
+        buf[end : end + _TAG_SIZE] = seal.tag(sealed, self._scratch[:end])
 
     def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
         """Authenticate and decrypt a frame.
@@ -225,8 +227,6 @@ class SecretRing:
             or None if the tag is wrong.
         """
         frame = memoryview(frame)
-        seal = self._seal_for(frame[1], secret_number)
-        tag = seal.tag(frame[:end], self._scratch[:end])
-        if not _is_same_tag(frame[end:], tag):
-            return None
-        return seal.decrypt(frame[:end], self._scratch[:end])
+        return self._seal_for(frame[1], secret_number).open(
+            frame[:end], frame[end:], self._scratch[:end]
+        )

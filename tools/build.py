@@ -3,7 +3,6 @@
 import ast
 import contextlib
 import functools
-import hashlib
 import pathlib
 import subprocess
 import tempfile
@@ -26,7 +25,6 @@ HOST_ONLY = ("raft/interfaces.py",)  # in those folders, but only for type check
 # invariant broken must restart, not carry on.
 _LEVEL = "-O0"
 _LITERALS = (int, str, bytes)  # the types of the constants that are inlined
-_HASHES = "/raftnow/firmware/source_hashes.py"  # `modules` replaces its contents
 
 
 def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
@@ -77,17 +75,8 @@ def runtime_imports(source: str) -> set[str]:
 def modules(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
     """Compile all board code except start_files(), to {"raftnow/raft/core.py": .mpy data}."""
     sources = inlined_sources(root)
-    sources[_HASHES] = b"HASHES = %r" % b"".join(source_hashes(root).values())
     paths = sorted(sources.keys() - start_files(root).keys())  # deterministic order
     return {path[1:]: compiled(path[1:], sources[path]) for path in paths}
-
-
-def source_hashes(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
-    """Return {path on the board: 4-byte hash of the path and the inlined source}."""
-    return {
-        path: hashlib.sha256(path.encode() + source).digest()[:4]
-        for path, source in inlined_sources(root).items()
-    }
 
 
 def inlined_sources(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
@@ -114,7 +103,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...]) -> dict[str, bytes]:
     def constants(path: str) -> dict:
         """Return {name: value} of a module's constants. A module that it imports is a namespace."""
         found: dict = {"const": lambda value: value}
-        for node in trees[path].body if path in trees and path != _HASHES else ():
+        for node in trees[path].body if path in trees else ():
             if isinstance(node, ast.ImportFrom):
                 package = "/" + str(node.module).replace(".", "/")
                 for alias in node.names:

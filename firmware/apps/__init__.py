@@ -1,1 +1,1 @@
-"""User apps and firmware patches: deployment to all nodes by radio, and execution."""
+"""User apps: deployment to all nodes by radio, and execution."""

@@ -16,9 +16,8 @@ import machine
 from raftnow.firmware.apps import stopper
 from raftnow.firmware.apps.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Platform, Run, Runner
 from raftnow.firmware.cluster import wake_tasks
-from raftnow.firmware.driver import TICK_MS
 from raftnow.firmware.health import supervisor
-from raftnow.firmware.node import WAIT_MAX_MS
+from raftnow.firmware.node import TICK_MS, WAIT_MAX_MS
 from raftnow.raft.message import const
 
 _SLOW_MS = const(100)  # two heartbeats: warn if the app runs longer than this without `await`

@@ -1,21 +1,18 @@
-"""Selection of the app and the firmware patch that this node runs.
+"""Selection of the app that this node runs.
 
-Their numbers are in the cluster metadata (raft.sessions). The leader proposes a new number, and all
+Its number is in the cluster metadata (raft.sessions). The leader proposes a new number, and all
 nodes switch apps once it is committed. A node that was offline switches when it has caught up and
 has all chunks (firmware.apps.deploy). The app runner reads `running_app`, and reports back:
 
     started -> (failed -> started)... -> mark_stable: no failure for a minute, so no rollback
                                       -> give_up: if most nodes report this, all roll back to
                                          the previous app
-
-A patch (firmware.apps.patches) is deployed in the same way, and takes effect at a node's next
-restart. A client requests those restarts one node at a time.
 """
 
 from struct import pack
 
 from raftnow.firmware import admin
-from raftnow.firmware.metadata import APP, PATCH, PREVIOUS_APP, with_field
+from raftnow.firmware.metadata import APP, PREVIOUS_APP, with_field
 from raftnow.firmware.storage import nvs
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
@@ -29,30 +26,26 @@ HEAD = "<IIIIIHB"
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
 _REPORTS = const(30)
-_ANSWER_MS = const(100)
-_TRIAL_MS = const(30_000)  # clients wait longer than this for a restarted node
 
 
 class AppManager:
-    """The manager of one node's app and patch.
+    """The manager of one node's app.
 
     Args:
         replica: A firmware.replica.Replica.
         status: A firmware.status.Status.
         files: A firmware.storage.files.Files.
         numbers: A firmware.storage.nvs.NvsIntegers.
-        restart: `restart(reason)` resets the chip.
 
     Attributes:
         runs: The number of the app that this node must run, or 0 if none was deployed.
     """
 
-    def __init__(self, replica, status, files, numbers, restart):
+    def __init__(self, replica, status, files, numbers):
         self._replica = replica
         self._status = status
         self.files = files
         self._numbers = numbers
-        self._restart = restart
         self._deployment = None  # created on first use
         self.running_app = numbers.get(nvs.APP)
         if self.running_app:
@@ -67,37 +60,18 @@ class AppManager:
         self._reports_left = 0  # remaining failure reports to send to the leader
         self._report_ms = 0
         self._failed_nodes = []  # leader only: nodes that have reported a failure
-        patch = numbers.get(nvs.PATCH)
-        self._patch = abs(patch)  # the patch for the next start
-        self._is_on_trial = patch > 0 and patch != numbers.get(nvs.GOOD_PATCH)
-        self._restart_ms = 0  # when to restart for a patch; 0 if no restart was requested
-        self._restart_with = 0  # number of that patch, which must be downloaded first
 
     def tick(self, now_ms):
         """Switch apps, download and report as needed. Return the next deadline (ms)."""
         raft = self._replica.raft
         metadata = raft.sessions.metadata
-        app, before, patch = metadata[APP], metadata[PREVIOUS_APP], metadata[PATCH]
-        if self._is_on_trial:
-            self._check_patch(now_ms)  # first, while `_patch` is still the one that runs
+        app = metadata[APP]
         missing = 0
-        if raft.is_current():
-            if app != self.running_app:
-                missing = app
-                if self.deployment().holds(app):
-                    self._change(app, before, now_ms)
-            elif patch != self._patch:
-                missing = patch
-                if self.deployment().holds(patch):
-                    self._numbers.set(nvs.PATCH, patch)
-                    self._patch = patch
+        if app != self.running_app and raft.is_current():
+            missing = app
+            if self.deployment().holds(app):
+                self._change(app, metadata[PREVIOUS_APP], now_ms)
         due_ms = now_ms + _RARELY_MS
-        if self._restart_ms and self._patch == self._restart_with:
-            if now_ms >= self._restart_ms:
-                # Retry the patch even if it has failed before.
-                self._numbers.set(nvs.PATCH, self._patch)
-                self._restart("to apply patch %d" % self._patch)
-            due_ms = self._restart_ms
         if self._reports_left:
             due_ms = min(due_ms, self._report_failure(raft, now_ms))
         if self._deployment is None:
@@ -202,12 +176,8 @@ class AppManager:
 
     # Leader only.
 
-    def activate(self, operation, number):
-        """As leader, propose that all nodes switch to app or patch `number`.
-
-        Args:
-            operation: ADMIN_RUN for an app, or ADMIN_PATCH for a patch.
-            number: The number of the app or patch.
+    def activate(self, number):
+        """As leader, propose that all nodes switch to app `number`.
 
         Raises:
             Busy: The change cannot be proposed now, or this node does not have the file. In that
@@ -217,12 +187,10 @@ class AppManager:
             raise Busy()
         raft = self._replica.raft
         metadata = raft.sessions.metadata
-        if operation == admin.ADMIN_RUN and number != metadata[APP]:
+        if number != metadata[APP]:
             raft.propose_metadata(
                 with_field(with_field(metadata, PREVIOUS_APP, metadata[APP]), APP, number)
             )
-        elif operation == admin.ADMIN_PATCH and number != metadata[PATCH]:
-            raft.propose_metadata(with_field(metadata, PATCH, number))
 
     def note_failure(self, peer, number):
         """As leader, record that app `number` fails on the node with identity `peer`."""
@@ -239,26 +207,3 @@ class AppManager:
                 raft.propose_metadata(with_field(metadata, APP, before))
             except Busy:
                 pass  # the nodes repeat their reports
-
-    # Patches.
-
-    def restart(self, number):
-        """Schedule a restart with patch `number`, unless that patch is already installed."""
-        from raftnow.firmware.apps import patches
-
-        if patches.installed != number:
-            self._restart_with = number
-            # Leave time to send the reply to the client.
-            self._restart_ms = self._replica.now_ms() + _ANSWER_MS
-
-    def _check_patch(self, now_ms):
-        """Accept a patch on trial once a leader is known, or restart without it on timeout.
-
-        A node that cannot reach a leader could not receive a corrected patch by radio.
-        """
-        if self._replica.raft.leader != codes.NOBODY:
-            self._numbers.set(nvs.GOOD_PATCH, self._patch)
-            self._is_on_trial = False
-        elif now_ms - self._replica.started_ms >= _TRIAL_MS:
-            self._numbers.set(nvs.PATCH, -self._patch)
-            self._restart("no leader found with patch %d" % self._patch)

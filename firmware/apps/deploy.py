@@ -5,7 +5,7 @@ retransmits those. Finally, it asks the leader to run the app on all nodes (firm
 A node that was offline in the meantime fetches the chunks from its peers:
 
     client                 node                   node that was offline      node
-     | ---- APP_CHUNK -----> |                     | -- POLL for a chunk ----> |
+     | ---- APP_CHUNK -----> |                     | ---- CHUNK_REQUEST -----> |
      | --- POLL: missing? -> |                     | <---- APP_CHUNK --------- |  broadcast
      | ---- ADMIN_RUN -----> |  leader
 
@@ -13,8 +13,8 @@ A node accepts chunks of only one app at a time, the wanted app. Only a client's
 which app that is. This module is imported on first use.
 """
 
-from raftnow.firmware import admin
 from raftnow.firmware.apps import app_files
+from raftnow.firmware.metadata import APP, PREVIOUS_APP
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 
@@ -32,13 +32,13 @@ _PUSH_MS = const(3000)  # a client that is silent for this long has abandoned it
 
 
 class Deployment:
-    """One node's side of deployment: downloading and serving apps and patches.
+    """One node's side of deployment: downloading and serving apps.
 
     Args:
         raft: The core.
         files: A firmware.storage.files.Files.
         running: Returns the number of the app that this node runs.
-        on_push: Called when a client starts to send a different app or patch.
+        on_push: Called when a client starts to send a different app.
     """
 
     def __init__(self, raft, files, running, on_push):
@@ -64,7 +64,7 @@ class Deployment:
     def tick(self, missing, now_ms):
         """Continue a verification or download, and return the next deadline (ms).
 
-        `missing` is the number of the cluster's app or patch if this node lacks it, otherwise 0.
+        `missing` is the number of the cluster's app if this node lacks it, otherwise 0.
         """
         if self._check is not None:
             self._continue_check()
@@ -142,7 +142,8 @@ class Deployment:
         """
         if not self._raft.is_current():
             return
-        kept = self._complete[-1:] + [self._running()] + list(self._raft.sessions.metadata)
+        metadata = self._raft.sessions.metadata
+        kept = self._complete[-1:] + [self._running()] + [metadata[APP], metadata[PREVIOUS_APP]]
         for number in self._complete[:]:
             if number not in kept:
                 self._complete.remove(number)
@@ -162,17 +163,14 @@ class Deployment:
         if raft.identity in others:
             others.remove(raft.identity)
         if others and now_ms >= raft.throttled_until_ms:
-            poll = raft.outbox.add(
-                codes.POLL, others[self._peer_position % len(others)] & 0xFF, raft.term
-            )
-            poll.request = number
-            poll.part = admin.APP_CHUNKS
-            poll.level = codes.STALE
-            poll.offset = 0 if self._download is None else self._download.wanted()
+            peer = others[self._peer_position % len(others)]
+            request = raft.outbox.add(codes.CHUNK_REQUEST, peer & 0xFF, raft.term)
+            request.digest = number
+            request.offset = 0 if self._download is None else self._download.wanted()
 
-    def on_poll(self, message):
-        """Answer a POLL for a chunk."""
-        number = message.request
+    def on_chunk_request(self, message):
+        """Answer a CHUNK_REQUEST."""
+        number = message.digest
         if number not in self._complete:
             return
         try:

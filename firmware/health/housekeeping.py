@@ -1,7 +1,4 @@
-"""Housekeeping between two steps: feeding the watchdog, checking the radio, collecting garbage.
-
-This module imports nothing from raftnow, because it is loaded before patches are installed.
-"""
+"""Housekeeping between two steps: feeding the watchdog, checking the radio, collecting garbage."""
 
 HEALTHY_MS = 60_000  # uptime after which the crash count is reset
 _DEAF_MS = 60_000

@@ -42,10 +42,10 @@ def needs_safe_mode():
     if _is_held(button()):
         why = "the BOOT button is held"
     elif get_crashes().limit_reached():
-        patch = get_crashes().get(nvs.PATCH)
-        if patch > 0:
-            get_crashes().set(nvs.PATCH, -patch)
-            _log("%d crashes in a row: from now on without patch %d" % (crashes.CRASHES_MAX, patch))
+        trial = get_crashes().get(nvs.TRIAL)
+        if trial > 0:  # firmware.restarts
+            get_crashes().set(nvs.TRIAL, -trial)
+            _log("%d crashes in a row: from now on without the last change" % crashes.CRASHES_MAX)
         else:
             why = "%d crashes in a row" % crashes.CRASHES_MAX
     if why:
@@ -64,12 +64,6 @@ def run(start):
     """
     get_crashes().record_start()
     try:
-        patch = get_crashes().get(nvs.PATCH)
-        if patch > 0:
-            start_watchdog(10)  # the patch may block the board
-            from raftnow.firmware.apps import patches
-
-            get_crashes().set(nvs.PATCH, patches.install(patch))
         run, why = start()
         if run is not None:
             run()

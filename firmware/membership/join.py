@@ -63,8 +63,7 @@ class Joining:
 
     def is_participating(self):
         """Return True if the core may vote, ack and follow a leader."""
-        state = self.state
-        return state == codes.JOINED or state == codes.READY  # `in` would allocate a tuple
+        return self.state in (codes.JOINED, codes.READY)
 
     def start(self, now_ms):
         """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""

@@ -1,9 +1,8 @@
 """Persistent integers in the ESP32's NVS, which is separate from the file system."""
 
 # APP: the cluster's app. GOOD_APP: the last app that ran for a minute without failing.
-# PATCH: the firmware patch, negated if it is disabled. GOOD_PATCH: the last patch with which this
-# board found a leader.
-APP, GOOD_APP, PATCH, GOOD_PATCH = "program", "good program", "patch", "good patch"
+APP, GOOD_APP = "program", "good program"
+TRIAL = "trial"  # the number of a change that is on trial, negated if it has failed
 # The incarnation whose store has diverged, negated once its journal is to be discarded.
 DIVERGED = "diverged"
 

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 from raftnow.collector import protocol
 from raftnow.firmware import faults
-from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RESTART, ADMIN_RUN, STORE
+from raftnow.firmware.admin import ADMIN_RESTART, ADMIN_RUN, STORE
 from raftnow.firmware.admin_names import ADMIN_TEXTS
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.firmware.membership.peers import name_in
@@ -264,7 +264,7 @@ class Client:
         Raises:
             ValueError: If a number is out of range.
         """
-        if operation not in (ADMIN_RUN, ADMIN_PATCH, ADMIN_RESTART):
+        if operation not in (ADMIN_RUN, ADMIN_RESTART):
             check_node(target)
         words = "%s: %d" % (ADMIN_TEXTS[operation], target)
         return self._start(node, now_ms, words, target=target, operation=operation)

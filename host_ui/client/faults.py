@@ -27,7 +27,7 @@ from raftnow.firmware.faults import (
     STEP_DOWN,
     TIME_OUT,
 )
-from raftnow.host_ui.client.node_names import or_one_of, read_node
+from raftnow.host_ui.client.node_names import DEFAULT_NAME, or_one_of, read_node
 from raftnow.raft.message import FIRST_CLIENT_ID
 
 LASTS_S = 60
@@ -154,7 +154,7 @@ class Fault:
 def _with_ids(text: str, names: Mapping[int, str]) -> str:
     """Replace the node names in `text` by ids. A name that is a word of the syntax stays."""
     usable = sorted(set(names.values()) - {"", "to", "for", "s", "ms"}, key=len, reverse=True)
-    name = "|".join([*map(re.escape, usable), "node[0-9]{1,9}"])
+    name = "|".join([*map(re.escape, usable), DEFAULT_NAME])
     try:
         return re.sub(
             r"(?<![^\s/|>])(%s)(?=[\s/|]|->|$)" % name, lambda m: str(read_node(m[1], names)), text

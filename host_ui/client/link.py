@@ -17,7 +17,6 @@ from typing import TypeVar
 from raftnow.collector import protocol
 from raftnow.firmware.admin import (
     ADMIN_MOVE,
-    ADMIN_PATCH,
     ADMIN_REPAIR,
     ADMIN_RUN,
     ADMIN_TRANSFER,
@@ -498,7 +497,7 @@ class Link:
             LinkError: If the leader rejects the request or does not respond in time.
             ValueError: If the node id is invalid.
         """
-        if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_PATCH):
+        if operation not in (ADMIN_MOVE, ADMIN_RUN):
             self._check_member(target)
 
         def do(leader):

@@ -28,6 +28,7 @@ TYPE_NAMES = {
     message.DISCOVER: "Discover",
     message.ANNOUNCE: "Announce",
     message.APP_CHUNK: "AppChunk",
+    message.CHUNK_REQUEST: "ChunkRequest",
 }
 
 MEMBER_NAMES = ("removed", "learner", "voter")

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.requests import check_node
 
+DEFAULT_NAME = "node[0-9]{1,9}"  # a regular expression for the name of a node that has none
+
 
 def read_node(text: str | int, names: Mapping[int, str]) -> int:
     """Return the id of the node that `text` refers to: `3`, `node3`, `node 3` or its name.
@@ -19,9 +21,10 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
         raise ValueError("nodes %d and %d are both called %r: use an id" % (*found[:2], text))
     if found:
         return found[0]
-    if number := re.fullmatch(r"(?:node ?)?(-?[0-9]{1,9})", text):
-        check_node(int(number[1]))
-        return int(number[1])
+    digits = text.removeprefix("node" if re.fullmatch(DEFAULT_NAME, text) else "node ")
+    if re.fullmatch("-?[0-9]{1,9}", digits):
+        check_node(int(digits))
+        return int(digits)
     raise ValueError("node %r is unknown: use an id%s" % (text, or_one_of(names)))
 
 

@@ -11,7 +11,6 @@ from raftnow.firmware.admin import (
     APP_STATUS,
     CORRUPTION,
     COUNTS,
-    FIRMWARE,
     GATEWAY_STATUS,
     MEMBERS,
     NEIGHBOURS,
@@ -49,7 +48,6 @@ _READ = {
     WEAR: counts.decode_wear,
     APP_STATUS: AppStatus.read,
     GATEWAY_STATUS: read_status,
-    FIRMWARE: bytes,
     CORRUPTION: any,
 }
 

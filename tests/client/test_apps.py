@@ -4,14 +4,13 @@ import pytest
 
 from raftnow.collector import protocol
 from raftnow.firmware import metadata
-from raftnow.firmware.admin import ADMIN_PATCH, ADMIN_RUN, APP_STATUS
+from raftnow.firmware.admin import ADMIN_RUN, APP_STATUS
 from raftnow.firmware.apps import app_files
-from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.requests import DONE
-from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK, COMMITTED, POLL, STALE, STATUS
+from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK, CHUNK_REQUEST, COMMITTED, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_storage import MemoryFiles
 from raftnow.tools.sim.rng import Rng
@@ -70,14 +69,14 @@ class DeployTestbed(Testbed):
     def push(self, bundle):
         return Push(self.client, number_of(bundle), bundle, list(self.nodes))
 
-    def activate(self, bundle, operation=ADMIN_RUN):
+    def activate(self, bundle):
         """Send the admin request that activates `bundle`; yield False until done, then True."""
         while True:
             command = None
             if self.leader():
                 leader = self.leader().number
                 command = self.client.admin_request(
-                    leader, operation, number_of(bundle), self.now_ms
+                    leader, ADMIN_RUN, number_of(bundle), self.now_ms
                 )
             while command and not command.finished:
                 yield False
@@ -85,13 +84,13 @@ class DeployTestbed(Testbed):
                 yield True
             yield False
 
-    def pushes(self, bundle, operation=ADMIN_RUN):
+    def pushes(self, bundle):
         """Push and activate `bundle`; yields like `activate`."""
         push = self.push(bundle)
         while not push.step(self.now_ms):
             yield False
         assert not push.problem
-        yield from self.activate(bundle, operation)
+        yield from self.activate(bundle)
 
     def apps(self):
         return {node.driver.apps.running_app for node in self.on()}
@@ -273,30 +272,18 @@ def test_replayed_and_forged_chunks_install_no_app(make_testbed):
     assert testbed.apps() == {number_of(new)}
 
 
-def test_patch_is_deployed_like_an_app_and_replayed_admin_requests_are_ignored(make_testbed):
+def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(make_testbed):
     testbed = make_testbed(n=3)
-    testbed[3].off()
     for letter in b"ab":
         bundle = bundle_of(bytes([letter]), 500)
-        push = testbed.push(bundle)
-        assert testbed.run(20_000, lambda push=push: push.step(testbed.now_ms))
-        activation = testbed.activate(bundle, ADMIN_PATCH)
-        assert testbed.run(2000, lambda activation=activation: next(activation))
-    testbed.boot(3)
-
-    def patches():
-        return {node.identity.numbers.get(nvs.PATCH) for node in testbed.on()}
-
-    assert testbed.run(20_000, lambda: patches() == {number_of(bundle)}), (
-        "one node was off at first"
-    )
-    assert testbed.apps() == {0}
+        push = testbed.pushes(bundle)
+        assert testbed.run(20_000, lambda push=push: next(push))
     recorded = [frame for frame in testbed.from_client if frame[1] == ADMIN_REQUEST]
     assert len(recorded) >= 2
     for node in testbed.on():
-        node.radio.inbox.extend(recorded)
+        node.radio.inbox.extend(recorded[:-1])
     testbed.run(2000)
-    assert patches() == {number_of(bundle)}
+    assert testbed.apps() == {number_of(bundle)}
 
 
 def test_replayed_chunk_does_not_suppress_chunk_requests(make_testbed):
@@ -375,13 +362,11 @@ def test_stable_app_is_not_rolled_back(make_testbed):
     assert testbed.apps() == {number_of(bundle)}
 
 
-def test_two_apps_and_a_patch_sent_at_once_all_arrive(make_testbed):
+def test_three_apps_sent_at_once_all_arrive(make_testbed):
     """They are sent in sequence. A complete app is kept until its client has activated it."""
     testbed = make_testbed(n=3, loss=0.05)
-    bundles = [bundle_of(b"a"), bundle_of(b"b")]
-    waiting = [testbed.pushes(bundle) for bundle in bundles] + [
-        testbed.pushes(bundle_of(b"c"), ADMIN_PATCH)
-    ]
+    bundles = [bundle_of(b"a"), bundle_of(b"b"), bundle_of(b"c")]
+    waiting = [testbed.pushes(bundle) for bundle in bundles]
 
     def are_done():
         waiting[:] = [one for one in waiting if not next(one)]
@@ -390,10 +375,6 @@ def test_two_apps_and_a_patch_sent_at_once_all_arrive(make_testbed):
     assert testbed.run(60_000, are_done)
     assert testbed.run(10_000, testbed.is_one)
     assert testbed.apps() < {number_of(bundle) for bundle in bundles}
-    patches = {number_of(bundle_of(b"c"))}
-    assert testbed.run(
-        10_000, lambda: {b.identity.numbers.get(nvs.PATCH) for b in testbed.on()} == patches
-    )
 
 
 def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(make_testbed):
@@ -407,18 +388,6 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(make_testbed):
     damaged.close()
     testbed.boot(1)
     assert testbed.run(20_000, testbed.is_one)
-
-
-def test_a_node_that_finds_no_leader_with_a_new_patch_removes_it(make_testbed):
-    """Without a leader, the patch could not be rolled back by radio."""
-    testbed = make_testbed(n=3)
-    for number in (1, 2):
-        testbed[number].identity.numbers.set(nvs.PATCH, 7)
-        testbed.boot(number)
-    testbed.drop = lambda message, to: message.src == 1
-    assert testbed.run(40_000, lambda: testbed.done)
-    assert [testbed[number].identity.numbers.get(nvs.PATCH) for number in (1, 2)] == [-7, 0]
-    assert [testbed[number].identity.numbers.get(nvs.GOOD_PATCH) for number in (1, 2)] == [0, 7]
 
 
 def test_node_with_full_flash_writes_nothing_and_backs_off(make_testbed):
@@ -445,20 +414,6 @@ def test_push_names_the_node_whose_flash_is_full(make_testbed):
     assert sorted(push.holds) == [1, 2, 3]
 
 
-def test_restart_waits_for_the_requested_patch(make_testbed):
-    """The admin request may arrive before the patch."""
-    testbed = make_testbed(n=3)
-    bundle = bundle_of(b"a", 500)
-    testbed[1].driver.apps.restart(number_of(bundle))
-    testbed.run(1000)
-    assert not testbed.done
-    push = testbed.pushes(bundle, ADMIN_PATCH)
-    assert testbed.run(9000, lambda: next(push))
-    assert testbed.run(1000, lambda: testbed.done)
-    assert testbed.done[0] == (1, "to apply patch %d" % number_of(bundle))
-    assert testbed[1].identity.numbers.get(nvs.PATCH) == number_of(bundle)
-
-
 def test_corrupt_app_file_does_not_crash_a_node(make_testbed):
     """The file's trailer locates the chunks, and may hold any bytes."""
     testbed = make_testbed(n=3)
@@ -470,5 +425,5 @@ def test_corrupt_app_file_does_not_crash_a_node(make_testbed):
         file.write(end)
         file.close()
         for offset in (0, 1 << 15):
-            asked = make_message(POLL, 1, request=number, offset=offset)
-            testbed[2].driver.apps.deployment().on_poll(asked)
+            asked = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
+            testbed[2].driver.apps.deployment().on_chunk_request(asked)

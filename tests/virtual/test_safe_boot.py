@@ -113,6 +113,15 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     repair_and_restart(boards)
 
 
+def test_three_crashes_end_a_trial_instead_of_the_firmware(boards):
+    text = "import esp32\nnvs = esp32.NVS('raftnow')\nif nvs.get_i32('starts') == 1:\n"
+    text += "    nvs.set_i32('trial', 7)\n    nvs.commit()\nassert nvs.get_i32('trial') == -7"
+    add(boards, raising(text))
+    boards.start("board")
+    boards.wait_for("board", "node 1, up", WAIT_S)
+    assert boards.boots("board") == CRASHES_MAX + 1 and "without the last change" in log(boards)
+
+
 def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
     add(boards, raising("1/0"))
     began = time.monotonic()

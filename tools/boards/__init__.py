@@ -21,7 +21,6 @@ MicroPython images:
 A running cluster:
     source.py           checks and compiles a user's app
     apps.py             bundles an app and pushes it to the nodes
-    patch.py            sends changed firmware modules by radio
     status.py           reports cluster health, with advice
     radio.py            reports link quality between the nodes
     backup.py           backs up and restores the store

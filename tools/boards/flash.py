@@ -142,9 +142,6 @@ class Flasher:
                 identity = provision.identify(board)
             if identity and self._is_current(board, identity):
                 self._reporter.info(port.name, "runs MicroPython, board %s" % identity.chip)
-                if identity.patch > 0:
-                    text = "runs a patch that was sent by radio: 'raftnow update --radio' clears it"
-                    self._reporter.info(port.name, text)
                 return identity
             if identity and not identity.is_ours:
                 is_saved = self._save(board, identity)

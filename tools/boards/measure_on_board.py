@@ -131,7 +131,7 @@ def _new_driver(node_id, radio, clock_ms):
         random_bytes=os.urandom,
         random_below=random_below,
         free_heap=lambda: 0,
-        restart=None,  # and no patch to restart for
+        restart=None,
     )
 
 

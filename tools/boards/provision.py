@@ -40,7 +40,6 @@ print(json.dumps([
     os.uname().machine,
     is_ours,
     number("joined") == 1,
-    number("patch"),
     head[12] if head[0] == 0xE9 else None,
 ]))
 """ % (partitions.JOURNAL[:4],)
@@ -79,7 +78,6 @@ class BoardIdentity(NamedTuple):
     machine: str  # the hardware that MicroPython was built for
     is_ours: bool = True  # has the raftnow firmware and partition table, and a mounted file system
     has_joined: bool = True  # has had a journal since its flash was erased
-    patch: int = 0  # the number of the firmware patch; negative if the patch is disabled
     number: int | None = None  # the chip model (images.Kind.number); None for a virtual board
 
 
@@ -111,8 +109,8 @@ def config_of(board):
 
 
 def forget(board):
-    """Wipe a board's cluster state: config, apps, patches, journal and the "joined" flag."""
-    keys = "joined", nvs.APP, nvs.GOOD_APP, nvs.PATCH, nvs.GOOD_PATCH, nvs.DIVERGED
+    """Wipe a board's cluster state: config, apps, journal and the "joined" flag."""
+    keys = "joined", nvs.APP, nvs.GOOD_APP, nvs.TRIAL, nvs.DIVERGED
     board.run(_FORGET % (keys,))
 
 

@@ -16,7 +16,6 @@ from raftnow.tools.cli.common import (
     Image,
     Ports,
     Yes,
-    connect,
     fail,
     import_extra,
     progress,
@@ -88,9 +87,6 @@ def update(
     port: Ports = None,
     every: All = False,
     image: Image = None,
-    radio: Annotated[
-        bool, typer.Option("--radio", help="Update all nodes by radio. For small changes only.")
-    ] = False,
     cluster: ClusterFile = "",
 ):
     """Update the firmware on the boards, one at a time.
@@ -98,12 +94,6 @@ def update(
     The cluster stays available. If a board does not rejoin, the update stops.
     It is safe to interrupt this and run it again.
     """
-    if radio:
-        from raftnow.tools.boards import patch
-
-        with connect(cluster) as link:
-            patch.update(link, progress)
-        return
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
     from raftnow.tools.boards import update as updates

@@ -13,7 +13,6 @@ from random import Random
 from struct import pack
 from typing import Any, cast
 
-from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, number_of
 from raftnow.firmware.config import Config
 from raftnow.firmware.replica import Replica
@@ -347,7 +346,7 @@ class Actions:
         number, until_us = pending
 
         def give(raft):
-            self.nodes[raft.id].apps.activate(ADMIN_RUN, number)
+            self.nodes[raft.id].apps.activate(number)
 
         if not self._on_leader(give) and self.now_us < until_us:
             self.at(self.now_us + _AGAIN_US, self._run_app, pending)

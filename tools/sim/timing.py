@@ -131,12 +131,10 @@ class Processor:
 
     Attributes:
         busy_us: The time that the processor has worked, without the flash chip's.
-        collections: The number of garbage collections.
     """
 
     def __init__(self, node, driver, timing: Timing) -> None:
         self.busy_us = 0
-        self.collections = 0
         self._node, self._driver, self._mhz = node, driver, timing.mhz
         self._costs = costs()
         self._allocated = self._frames = 0
@@ -163,7 +161,6 @@ class Processor:
 
     def _collect(self) -> None:
         self._allocated = 0
-        self.collections += 1
         self.charge("collect")
 
     def resume_app(self, resume: Callable[[], object]) -> None:
