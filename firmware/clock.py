@@ -17,6 +17,7 @@ class MonotonicClock:
         self._total_ms = 0
 
     def now_ms(self):
+        # A timer callback may call this too. MicroPython runs those only at a jump, so add none.
         ticks = time.ticks_ms()
         self._total_ms += time.ticks_diff(ticks, self._last)
         self._last = ticks

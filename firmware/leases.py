@@ -171,12 +171,16 @@ class Leases:
 
     def is_valid(self, claim: LockClaim) -> bool:
         """Return True if no other node can enter for CHECK_MS + MARGIN_MS."""
+        return self.replica.now_ms() < self.valid_until_ms(claim)
+
+    def valid_until_ms(self, claim: LockClaim) -> int:
+        """Return when `is_valid` becomes False, unless the lease is renewed."""
         if self.replica.is_diverged:
-            return False
+            return 0
         # Both clocks have a resolution of 1 ms, so subtract 1 ms for rounding.
         lasts_ms = (ttl_ms_of(claim.lease) - 1) if claim.index else 0
         lasts_ms = lasts_ms * (100 - self._raft.settings.drift_percent) // 100
-        return self.replica.now_ms() < claim.renewed_ms + lasts_ms - MARGIN_MS - CHECK_MS
+        return claim.renewed_ms + lasts_ms - MARGIN_MS - CHECK_MS
 
     def release(self, claim: LockClaim) -> None:
         """Give up `claim`, whether or not its lock was acquired."""

@@ -3,16 +3,21 @@
 import asyncio
 
 from raftnow.firmware.errors import LockLost, raise_unless_committed
-from raftnow.firmware.leases import MARGIN_MS
+from raftnow.firmware.leases import CHECK_MS, MARGIN_MS
 from raftnow.firmware.store.encoding import LOCK, encode_key
 from raftnow.firmware.store.kvstore import while_held
 from raftnow.raft.message import FULL, NOT_HELD
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
     from typing import Any
 
-    from raftnow.firmware.leases import Leases, LockClaim
+    from raftnow.firmware.cluster import Cluster
+    from raftnow.firmware.leases import LockClaim
+
+# How long the body of a lost lock has to leave. The rest of the margin is for ending it by force.
+LEAVE_MS = MARGIN_MS // 2
 
 
 def default_ttl_ms(settings) -> int:
@@ -33,7 +38,8 @@ class Lock:
             higher one than all earlier holders.
     """
 
-    def __init__(self, leases: "Leases", active: "list[Lock]", name: str, ttl: float | None):
+    def __init__(self, cluster: "Cluster", name: str, ttl: float | None):
+        leases = cluster._replica.load_leases()
         if type(name) is not str:
             raise TypeError("the name of a lock must be a string, not %s" % type(name).__name__)
         if ttl is None:
@@ -45,20 +51,29 @@ class Lock:
         self.name = name
         self.token = 0
         self._leases = leases
-        self._active = active
+        self._cluster = cluster
         self._key = LOCK + encode_key(name)
         self._ttl_ms = round(1000 * ttl)
         self._claim: LockClaim | None = None
         self._acquired = asyncio.Event()
         self._task: Any = None  # the one that runs the body
-        self._cancels = 0  # how often that was cancelled because the lock is lost
+        self._leave_ms: int | None = None  # when that must have left; None until the lock is lost
+        self._is_cancelled = False  # that task, because the lock is lost
         self._cancelling = 0  # its count of cancellations when it entered (CPython)
 
-    async def __aenter__(self) -> "Lock":
+    def __aenter__(self) -> "Coroutine[Any, Any, Lock]":
+        return self._enter(asyncio.current_task())
+
+    async def _enter(self, task: "Any") -> "Lock":
+        if task is not asyncio.current_task():  # as with wait_for: that task ends at once
+            raise RuntimeError("a lock must be entered by the task that uses it: use `async with`")
         if self._claim is not None:
             raise RuntimeError("this Lock is in use: call cluster.lock() once per `async with`")
+        if self._cluster._is_stopping:
+            await asyncio.sleep(0)  # the caller may retry in a loop
+            raise RuntimeError("this app has been stopped, so it cannot enter a lock")
         claim = self._claim = self._leases.claim(self._key, self._ttl_ms, self._acquired.set)
-        self._active.append(self)
+        self._cluster._locks.append(self)
         try:
             while not self._leases.enter(claim):
                 if claim.is_full:
@@ -68,33 +83,49 @@ class Lock:
         except BaseException:
             self._release()
             raise
-        self.token, self._cancels = claim.token, 0
-        self._task = asyncio.current_task()
-        if hasattr(self._task, "uncancel"):
-            self._cancelling = self._task.cancelling()
+        self.token, self._leave_ms, self._is_cancelled = claim.token, None, False
+        self._task = task
+        if hasattr(task, "uncancel"):
+            self._cancelling = task.cancelling()
         return self
 
     async def __aexit__(self, kind, error, traceback) -> None:
         task, is_ours = self._task, kind is _Lost
         self._release()
-        if hasattr(task, "uncancel"):  # as in asyncio.timeout
-            for _ in range(self._cancels):
-                task.uncancel()
+        if self._is_cancelled and hasattr(task, "uncancel"):  # as in asyncio.timeout
+            task.uncancel()
             is_ours = kind is asyncio.CancelledError and task.cancelling() <= self._cancelling
-        if self._cancels and (kind is None or is_ours):
+        if self._is_cancelled and (kind is None or is_ours):
             raise LockLost("the lock %r could not be renewed in time" % self.name)
 
     def _release(self) -> None:
         assert self._claim is not None
         self._leases.release(self._claim)
-        self._active.remove(self)
+        self._cluster._locks.remove(self)
         self._claim = self._task = None
 
+    def _is_lost(self, now_ms: int) -> bool:
+        """Return True if the body is inside and must leave. A timer callback may call this."""
+        if self._task is None:
+            return False
+        if self._leave_ms is None:
+            assert self._claim is not None
+            lost_ms = self._leases.valid_until_ms(self._claim)
+            if now_ms < lost_ms:
+                return False
+            # After a pause of the node, the body still gets a turn: that is faster than force.
+            self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
+        return True
+
+    def _is_overdue(self, now_ms: int) -> bool:
+        """Return True if only force can still end the body in time."""
+        return self._is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
+
     def _check(self) -> None:
-        """Cancel the body if the lock is lost: in every time slice, as it may catch that."""
-        assert self._claim is not None
-        if self._task is not None and (self._cancels or not self._leases.is_valid(self._claim)):
-            self._cancels += 1
+        """Cancel the body if the lock is lost. A second cancellation could cut `finally` short."""
+        is_cancelled = self._is_cancelled or self._cluster._is_stopping
+        if self._is_lost(self._leases.replica.now_ms()) and not is_cancelled:
+            self._is_cancelled = True
             _cancel(self._task)
 
 

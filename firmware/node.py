@@ -70,7 +70,7 @@ class MainLoop:
             return self.driver.step()
         except MustRejoin:
             supervisor.restart("its cluster was recovered without this node")
-            raise  # not reached on a chip
+            raise  # not reached
 
     def _wait(self, wait_ms: int) -> None:
         radio = self._radio

@@ -24,7 +24,7 @@ from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.boards.apps import sources
-from raftnow.tools.demo.fake_chip import Blocked
+from raftnow.tools.demo.fake_chip import Blocked, Reset
 from raftnow.tools.demo.framebuf import text_columns
 from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
 from raftnow.tools.sim.checks import Violation
@@ -68,7 +68,7 @@ class SimulationNode:
         """Return the level of an output: 0 or 1, or the duty cycle of a PWM output from 0 to 1.
 
         It is 0 if the node is off or has never driven the pin. As on a board, a pin keeps its
-        level when the app ends.
+        level when the app ends, and through `machine.reset()`.
         """
         return self._node.outputs.get(number, {}).get("level", 0)
 
@@ -151,10 +151,10 @@ class Simulation:
     """A cluster of simulated nodes that all run one app.
 
     Time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`. They
-    raise `SimulationFailure` if the app raises an exception or blocks its node, if a condition of
-    `always` is false, or if one of Raft's invariants is violated. Leaving the `with` block checks
-    that all reads and writes were linearizable. Where a method takes a node, its id or name works
-    too.
+    raise `SimulationFailure` if the app raises an exception, blocks its node or does not leave a
+    lock in time, if a condition of `always` is false, or if one of Raft's invariants is violated.
+    Leaving the `with` block checks that all reads and writes were linearizable. Where a method
+    takes a node, its id or name works too.
 
     Args:
         app: The path of the app: a Python file, or a folder, which may have a `lib`.
@@ -375,6 +375,8 @@ class Simulation:
             what = "raised %r" % error
             if isinstance(error, Blocked):
                 what = BLOCKED + ": use `await asyncio.sleep()` to wait, and in long loops"
+            elif isinstance(error, Reset):
+                what = "had to be ended by force: %s" % error
             self._record("the app on %s %s" % (self.node(node_id).name, what), error)
 
     def _on_output(self, node_id: int, text: str) -> None:

@@ -135,3 +135,32 @@ def test_adc_input_outside_its_range_fails(app):
         with Simulation(app("ADC(Pin(34)).read_u16()"), 1) as sim:
             sim.nodes[0].set_sensor(34, 6000)
             sim.run(0.5)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "asyncio.wait_for(fail(), 5)",
+        "asyncio.wait_for_ms(fail(), 5000)",
+        "asyncio.wait_for(asyncio.wait_for(fail(), 5), 5)",
+        "asyncio.wait_for(asyncio.gather(fail()), 5)",
+        "asyncio.gather(asyncio.wait_for(fail(), 5))",
+        "asyncio.create_task(fail())",
+    ],
+)
+def test_exception_that_the_app_catches_from_another_task_is_no_failure(tmp_path, call):
+    source = """
+import asyncio
+async def fail():
+    await asyncio.sleep(0.1)
+    raise ValueError
+async def main(cluster):
+    try:
+        await %s
+    except ValueError:
+        print("caught")
+"""
+    (tmp_path / "app.py").write_text(source % call)
+    with Simulation(tmp_path / "app.py", nodes=1) as sim:
+        sim.run(1)
+        assert sim.nodes[0].output == ["caught"]

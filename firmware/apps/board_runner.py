@@ -12,6 +12,7 @@ import sys
 import time
 
 import machine
+import micropython
 
 from raftnow.firmware.apps import stopper
 from raftnow.firmware.apps.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Platform, Run, Runner
@@ -19,6 +20,10 @@ from raftnow.firmware.cluster import wake_tasks
 from raftnow.firmware.health import supervisor
 from raftnow.firmware.node import TICK_MS, WAIT_MAX_MS
 from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
 
 _SLOW_MS = const(100)  # two heartbeats: warn if the app runs longer than this without `await`
 _PAUSE_MS = const(250)  # an idle app is supervised this often
@@ -28,7 +33,10 @@ _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 # The originals of the functions that are replaced while an app runs.
 _create_task = asyncio.create_task
 _run_until_complete = asyncio.core.run_until_complete  # type: ignore[not in the stubs]
-_power_functions = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
+_power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
+# All sleeps share this object. If an interrupt leaves its `state` set, every later sleep fails.
+_sleeper: "Any" = asyncio.sleep_ms(0)
+_sleeper.state = None
 
 
 class BoardPlatform(Platform):
@@ -48,6 +56,8 @@ class BoardPlatform(Platform):
         self._modules = _app_modules()
         self._is_mounted = False
         self._stopper: stopper.Stopper | None = None
+        self._ctrl_c: BaseException | None = None  # the user's, if it has hit the app
+        self._is_halting = False
         self._runner = Runner(replica, apps, self, supervisor.get_crashes(), is_boot)
 
     def run_until_replaced(self) -> None:
@@ -68,23 +78,37 @@ class BoardPlatform(Platform):
             app_files.unmount()
 
     def _run_tasks(self, run: Run) -> None:
-        """Run the event loop until the app terminates."""
-        watch = self._stopper = stopper.Stopper(self._runner.restart_without_app)
+        """Run the app until it terminates. If the firmware ends first, stop the app."""
+        watch = self._stopper = stopper.Stopper(self._runner)
         try:
-            while True:
-                main_task = self._alternate(run, watch)
-                try:
-                    _run_until_complete(_create_task(main_task))
-                    return
-                except BaseException as error:  # an interrupt between tasks
-                    if not (watch.is_running or watch.is_interrupting):
-                        raise  # an error in the node, or the user's Ctrl-C
-                    run.fail(error, self.classify(error))
-                    watch.end_slice()
-                    main_task.close()
+            self._run_loop(run, watch)
+        except BaseException as error:
+            micropython.kbd_intr(-1)  # a second Ctrl-C would cut a `finally` block short
+            self._is_halting, self._ctrl_c = True, None
+            self._runner.halt(error if isinstance(error, Exception) else None)
+            self._run_loop(run, watch)
+            raise
         finally:
+            self._runner.confirm_stopped()
             watch.close()
             _replace(_create_task, _run_until_complete, _power_functions)
+            if self._is_halting:
+                micropython.kbd_intr(3)
+
+    def _run_loop(self, run: Run, watch: stopper.Stopper) -> None:
+        """Run the event loop until the app terminates."""
+        while True:
+            main_task = self._alternate(run, watch)
+            try:
+                _run_until_complete(_create_task(main_task))
+                return
+            except BaseException as error:
+                main_task.close()
+                _requeue_current_task()
+                if not (watch.is_running or watch.is_interrupting):
+                    raise  # an error in the node, a restart, or the user's Ctrl-C
+                run.fail(error, self.classify(error))  # an interrupt between tasks
+                watch.end_slice()
 
     async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task does not belong to the app."""
@@ -92,12 +116,16 @@ class BoardPlatform(Platform):
         began_ms = None  # the app's first time slice, which imports it, came before this task
         while True:
             violation = watch.end_slice()
+            _chdir_root()
+            if self._ctrl_c is not None:
+                raise self._ctrl_c
             if violation is not None:
                 run.fail(KeyboardInterrupt(), violation)
-            elif began_ms is not None:
+            self._runner.check_locks()
+            if violation is None and began_ms is not None:
                 warning.check(began_ms)
-            _chdir_root()
-            if run.violation != MEMORY_EXCEEDED:  # sending needs the memory that the app holds
+            # Sending needs the memory that a greedy app holds.
+            if not self._is_halting and run.violation != MEMORY_EXCEEDED:
                 self._run_node(_longest_pause_ms(run))
             if not self._runner.supervise():
                 return
@@ -157,9 +185,10 @@ class BoardPlatform(Platform):
     def classify(self, error: BaseException) -> str | None:
         if not isinstance(error, KeyboardInterrupt):
             return None
+        _sleeper.state = None
         violation = self._stopper.acknowledge()
         if violation is None and stopper.is_ctrl_c(error):
-            raise error  # the user's Ctrl-C
+            self._ctrl_c = error
         return violation
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
@@ -176,20 +205,41 @@ class BoardPlatform(Platform):
             frames.append((file, int(rest.split(",")[1].split()[1])))
         return frames
 
+    def suspended_at(self, task: "asyncio.Task") -> list[tuple[str, int]]:
+        # A MicroPython coroutine does not show its line, but an exception records it.
+        while isinstance(task.data, asyncio.Task):  # type: ignore[not in the stubs]
+            task = task.data  # type: ignore[not in the stubs]
+        probe = asyncio.CancelledError()
+        try:
+            task.coro.throw(probe)  # type: ignore[not in the stubs]
+        except BaseException:
+            pass
+        return self.traceback(probe)
+
     def print_line(self, text: str) -> None:
         print("raftnow:", text)
 
     def rtc_memory(self, *data: bytes):
         return machine.RTC().memory(*data)
 
-    def restart(self, why: str) -> None:
-        supervisor.restart(why)
+    def force_restart(self, why: str) -> None:
+        # A reset leaves an ESP32's pins as they are. Deep sleep switches their drivers off.
+        try:
+            _power_functions["deepsleep"](1)
+        finally:  # the app has configured an invalid wake-up source
+            _power_functions["reset"]()
+
+    def reset(self) -> None:
+        machine.reset()
 
     def deepsleep(self, *time_ms: int) -> None:
         machine.deepsleep(*time_ms)
 
     def log(self, error: BaseException, prefix: str) -> None:
         supervisor.log_error(error, prefix)
+
+    def log_line(self, text: str) -> None:
+        supervisor.log(text)
 
     def on_stable(self) -> None:
         self._keep_reserve()  # the app may have deleted files meanwhile
@@ -208,6 +258,19 @@ def _until_next_task_ms(end: int) -> int:
     if task is not None and time.ticks_diff(task.ph_key, end) < 0:
         end = task.ph_key
     return time.ticks_diff(end, time.ticks_ms())
+
+
+def _requeue_current_task() -> None:
+    """Put back the task that an interrupted event loop may have taken from its queue."""
+    core: Any = asyncio.core  # type: ignore[not in the stubs]
+    task = core.cur_task
+    if task is None or task.done():
+        return
+    data = task.data
+    if not (hasattr(data, "remove") or isinstance(data, asyncio.Task)):  # it is in no other queue
+        core._task_queue.remove(task)
+        core._task_queue.push(task, task.ph_key)
+        task.data = data
 
 
 def _reject_nested_loop(*arguments) -> None:

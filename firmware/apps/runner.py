@@ -6,29 +6,51 @@ memory that Wi-Fi needs, it is stopped and not restarted. If the node crashes re
 without the app, so that a new one can be deployed by radio. Each error of the app is printed,
 logged, and sent to clients.
 
+A lock's body must have left before another node can enter. If it has not, or was interrupted, the
+node restarts in a way that releases its pins. However the firmware ends, the app is stopped first.
+
 This module neither uses hardware nor drives the event loop. A `Platform` does both
 (firmware.apps.board_runner, tools.demo.apps), in this order:
 
     while not runner.is_replaced():
         if runner.start_if_due():
             while runner.supervise():
-                ...  # wake_tasks(runner.run.cluster), one time slice of the app, one node step
+                ...  # wake_tasks(runner.run.cluster), one time slice of the app
+                runner.check_locks()
+                ...  # one node step
             runner.finish()
+
+Meanwhile it calls `watch_locks` from a timer. Before the firmware ends, it calls `halt`,
+continues the inner loop, and calls `confirm_stopped`.
 """
 
 import asyncio
 
-from raftnow.firmware.cluster import Cluster, end_leases, needs_polling
+from raftnow.firmware.cluster import (
+    Cluster,
+    abandoned_lock,
+    begin_stopping,
+    end_leases,
+    held_lock,
+    needs_polling,
+    overdue_lock,
+)
 from raftnow.firmware.errors import Indeterminate, LockLost, Unavailable
 from raftnow.firmware.storage.files import FULL
 from raftnow.raft.message import const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.lock import Lock
+
 # The violations for which a platform stops an app.
 BLOCKED = "blocked this node for a second"
 MEMORY_EXCEEDED = "took the memory that Wi-Fi needs"
+LOCK_OVERDUE = "did not leave the lock %r in time: look for a bare `except:` or a slow `finally`"
+WATCH_MS = const(100)  # between two calls of `watch_locks`; two fit into half of a lock's margin
 INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
-POWER_FUNCTIONS = ("deepsleep", "lightsleep", "sleep", "bootloader")
+POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
 # The heap that an app may hold. `make ram` checks that on a busy node with a full store.
 APP_KB = 8
@@ -42,7 +64,13 @@ _STABLE_MS = const(60_000)  # an app that has run for this long without a failur
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
 _FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
 _UPDATE_MS = const(30_000)  # how long a node postpones deep sleep to fetch a newer app
-_DISABLED = b"raftnow: "  # prefix in RTC memory of the reason to boot once without the app
+# A forced restart has no time to write to flash, so it leaves a note in RTC memory: this prefix,
+# one byte for what the next boot does, and the reason. Each action includes logging the reason.
+_NOTE = b"raftnow:"
+_LOG = const(0)
+_REPORT = const(1)
+_COUNT_CRASH = const(2)
+_DISABLE = const(3)
 
 
 class Platform:
@@ -79,12 +107,16 @@ class Platform:
     def classify(self, error: BaseException) -> str | None:
         """Return the violation if the platform raised `error` to stop the app, otherwise None.
 
-        Re-raise `error` if it must terminate the node, as Ctrl-C does.
+        If `error` must end the firmware, as Ctrl-C does, the platform sees to that.
         """
         raise NotImplementedError
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
         """Return (file, line) for each frame in the traceback of `error`, innermost last."""
+        raise NotImplementedError
+
+    def suspended_at(self, task: "asyncio.Task") -> list[tuple[str, int]]:
+        """Return the frames in which `task` waits, like `traceback`. It need not survive that."""
         raise NotImplementedError
 
     def print_line(self, text: str) -> None:
@@ -95,8 +127,12 @@ class Platform:
         """Read or write bytes that survive a restart, like machine.RTC().memory."""
         raise NotImplementedError
 
-    def restart(self, why: str) -> None:
-        """Restart the node; this does not count as a crash."""
+    def force_restart(self, why: str) -> None:
+        """Release all pins at once, and restart the node. This never returns."""
+        raise NotImplementedError
+
+    def reset(self) -> None:
+        """Reset the chip, like machine.reset. This counts as a crash."""
         raise NotImplementedError
 
     def deepsleep(self, *time_ms: int) -> None:
@@ -106,6 +142,9 @@ class Platform:
     def log(self, error: BaseException, prefix: str) -> None:
         """Write `error` to the crash log, if there is one."""
 
+    def log_line(self, text: str) -> None:
+        """Write `text` to the crash log, if there is one."""
+
     def on_stable(self) -> None:
         """Called when the app has run for a minute without a failure."""
 
@@ -114,19 +153,27 @@ class _SleepRequest(BaseException):
     """Raised to terminate an app that calls machine.deepsleep. Carries that call's arguments."""
 
 
+class _ResetRequest(BaseException):
+    """Raised to terminate an app that calls machine.reset."""
+
+
 class Run:
     """One run of an app, from its import until its last task has finished.
 
     Attributes:
         cluster: The argument for the app's `main`.
         error: The first exception that terminated the app, or None.
-        violation: BLOCKED or MEMORY_EXCEEDED if the platform raised that exception, otherwise None.
+        violation: The violation for which the platform raised that exception, otherwise None.
+        interrupt: The first exception that the platform raised to stop the app, or None.
+        interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
     """
 
     def __init__(self, replica, platform: Platform):
         self.cluster = Cluster(replica)
         self.error: BaseException | None = None
         self.violation: str | None = None
+        self.interrupt: BaseException | None = None
+        self.interrupted: tuple[Lock, str, int] | None = None
         self._platform = platform
         self._tasks = []
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
@@ -163,14 +210,13 @@ class Run:
 
     def power_functions(self) -> dict:
         """Return {name: replacement} for each of POWER_FUNCTIONS."""
-        return {
-            name: self._deepsleep if name == "deepsleep" else _reject_power_down
-            for name in POWER_FUNCTIONS
-        }
+        functions: dict = {name: _reject_power_down for name in POWER_FUNCTIONS}
+        functions["deepsleep"] = lambda *time_ms: self._terminate(_SleepRequest(*time_ms))
+        functions["reset"] = lambda: self._terminate(_ResetRequest())
+        return functions
 
-    def _deepsleep(self, *time_ms: int) -> None:
-        """Replace machine.deepsleep: terminate the app, and let the Runner decide on sleeping."""
-        request = _SleepRequest(*time_ms)
+    def _terminate(self, request: BaseException) -> None:
+        """Terminate the app, so that its `finally` blocks run before the Runner takes `request`."""
         self.fail(request)  # even if the app catches it
         raise request
 
@@ -178,6 +224,23 @@ class Run:
         """Fail the entire app with `error`: its other tasks may depend on the one that raised."""
         if self.error is None:
             self.error, self.violation = error, violation
+        if violation is not None and self.interrupt is None:
+            self.interrupt = error
+
+    def on_interrupt(self, violation: str, now_ms: int) -> None:
+        """Call this before interrupting the app: that may cut a lock's `finally` block short."""
+        lock = held_lock(self.cluster)
+        if lock is not None and self.interrupted is None:
+            self.interrupted = lock, violation, now_ms
+
+    def stuck_lock(self, now_ms: int) -> "Lock | None":
+        """Return a lock whose body has had its time to leave, or has ended without leaving."""
+        lock = abandoned_lock(self.cluster)
+        if lock is not None:
+            return lock
+        if self._deadline_ms is not None and now_ms >= self._deadline_ms:
+            return held_lock(self.cluster)
+        return overdue_lock(self.cluster, now_ms)
 
     def needs_polling(self) -> bool:
         """Return True if the app needs frequent time slices even while none of its tasks is due."""
@@ -188,12 +251,17 @@ class Run:
         """Cancel the app. Call this before each time slice until it returns False.
 
         Tasks are first cancelled only once, so that their `finally` blocks can await. Those that
-        outlive the grace period are cancelled in every time slice, and eventually dropped.
+        outlive the grace period are cancelled in every time slice, and eventually dropped. A task
+        inside a lock is neither: see `stuck_lock`.
         """
         if self._deadline_ms is None:
+            if not begin_stopping(self.cluster):
+                return True
             # The node cannot send until a greedy app has freed its memory.
             self._deadline_ms = now_ms + (0 if self.violation == MEMORY_EXCEEDED else _GRACE_MS)
             self._cancel()
+        elif held_lock(self.cluster) is not None:
+            return True
         elif now_ms >= self._deadline_ms:
             self._forced_turns += 1
             self._cancel()
@@ -238,6 +306,7 @@ class Runner:
         self._is_stable = False
         self._is_retired = False
         self._is_suspended = False  # until the node is repaired, which restarts it
+        self._is_halting = False
         self._sleep: tuple[_SleepRequest, int] | None = None  # (request, latest time to sleep)
         problem = None
         try:
@@ -246,7 +315,7 @@ class Runner:
             problem = "the new app cannot be read: %r" % error
         self._apps.started(self._modules[0])
         if is_boot:
-            problem = self._why_left_out() or problem
+            problem = self._read_note() or self._why_left_out() or problem
         else:
             crashes.forget()  # crashes with the previous app do not count against this one
         if problem:
@@ -294,7 +363,8 @@ class Runner:
     def supervise(self) -> bool:
         """Check the app before each of its time slices. Return False when `finish` is due."""
         now_ms = self._replica.now_ms()
-        if self.run.error is not None or self.is_replaced() or self._replica.is_diverged:
+        must_stop = self._is_halting or self._replica.is_diverged
+        if self.run.error is not None or self.is_replaced() or must_stop:
             return self.run.wind_down(now_ms)
         if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
             self._is_stable = True
@@ -302,6 +372,49 @@ class Runner:
             self._apps.mark_stable()
             self._platform.on_stable()
         return True
+
+    def check_locks(self) -> None:
+        """End the app by force if that is due. Call this before the node can release a lock."""
+        run = self.run
+        if run.interrupted is not None:
+            self._end_interrupted()
+        lock = run.stuck_lock(self._replica.now_ms())
+        if lock is not None:
+            self._end_stuck(lock)
+
+    def watch_locks(self, now_ms: int) -> bool:
+        """Do the work of `check_locks` while the app or the node blocks. Call it every WATCH_MS.
+
+        Returns:
+            True if a blocking app must be interrupted for LOCK_OVERDUE. That runs its `finally`
+            blocks, and shows its line. The next call no longer waits for `check_locks`.
+        """
+        run = self.run
+        if run is None:
+            return False
+        if run.interrupted is not None and now_ms - run.interrupted[2] >= WATCH_MS // 2:
+            self._end_interrupted()
+        if overdue_lock(run.cluster, now_ms) is None:
+            return False
+        lock = overdue_lock(run.cluster, now_ms - WATCH_MS)
+        if lock is not None:
+            self._end_by_force(lock, [])
+        return True
+
+    def halt(self, crash: Exception | None) -> None:
+        """Begin to stop the app, because the firmware ends: with the error `crash`, or on request.
+
+        The platform then gives it time slices as usual, but no longer steps the node.
+        """
+        self._is_halting = True
+        self.run.error = crash
+
+    def confirm_stopped(self) -> None:
+        """End the app by force if stopping it has failed, for example for lack of memory."""
+        run = self.run
+        lock = held_lock(run.cluster) if run.interrupted is None else run.interrupted[0]
+        if lock is not None:
+            self._end_by_force(lock, [])
 
     def finish(self) -> None:
         """Unload the app, report why it terminated, and decide whether to restart it."""
@@ -314,6 +427,8 @@ class Runner:
             self._platform.print_line("%s has ended" % self.file)
         elif isinstance(error, _SleepRequest):
             self._prepare_sleep(error)
+        elif isinstance(error, _ResetRequest):
+            self._platform.reset()
         elif error is not None:
             if not isinstance(error, _OUTAGES):
                 self._log(error)
@@ -328,16 +443,61 @@ class Runner:
     def restart_without_app(self, violation: str) -> None:
         """Restart the node without the app, which could not be stopped."""
         text = "%s %s and could not be stopped: it is disabled until the next boot"
-        text %= (self.file, violation)
-        self._platform.rtc_memory(_DISABLED + text.encode())
-        self._platform.restart(text)
+        self._force_restart(_DISABLE, text, self.file, violation)
+
+    def _end_interrupted(self) -> None:
+        lock, violation, _ = self.run.interrupted
+        interrupt = self.run.interrupt
+        frames = [] if interrupt is None else self._platform.traceback(interrupt)
+        if violation == LOCK_OVERDUE:
+            self._force_restart(_COUNT_CRASH, "%s " + violation, self._line_of(frames), lock.name)
+        text = "%s %s inside the lock %r: it is disabled until the next boot"
+        self._force_restart(_DISABLE, text, self._line_of(frames), violation, lock.name)
+
+    def _end_stuck(self, lock: "Lock") -> None:
+        if lock._task.done():
+            text = "%s has a task that ended inside the lock %r: use `async with`"
+            self._force_restart(_COUNT_CRASH, text, self.file, lock.name)
+        self.run.on_interrupt(LOCK_OVERDUE, self._replica.now_ms())  # the task may block now
+        self._end_by_force(lock, self._platform.suspended_at(lock._task))
+
+    def _end_by_force(self, lock: "Lock", frames: list[tuple[str, int]]) -> None:
+        """Restart the node, whose app is still inside `lock` at `frames`."""
+        error = self.run.error
+        # What would happen again after each boot must count, or it would never end.
+        action = _REPORT if error is None or isinstance(error, _OUTAGES) else _COUNT_CRASH
+        self._force_restart(action, "%s " + LOCK_OVERDUE, self._line_of(frames), lock.name)
+
+    def _force_restart(self, action: int, text: str, *details: str) -> None:
+        """Release the pins and restart the node, which then does `action` with `text % details`."""
+        try:
+            text %= details
+            # Clients would blame the next app.
+            action = _LOG if self.is_replaced() else action
+            self._platform.rtc_memory(_NOTE + bytes((action,)) + text.encode())
+        finally:
+            self._platform.force_restart(text)
+
+    def _read_note(self) -> str | None:
+        """Act on the note of a forced restart. Return the reason to disable the app, or None."""
+        memory = self._platform.rtc_memory()
+        if not memory.startswith(_NOTE):
+            return None
+        self._platform.rtc_memory(b"")
+        action, text = memory[len(_NOTE)], str(memory[len(_NOTE) + 1 :], "utf8")
+        self._platform.log_line("was restarted by force: " + text)
+        if action == _DISABLE:
+            return text
+        if action == _COUNT_CRASH:
+            self._crashes.count()
+        if action == _LOG:
+            self._platform.print_line(text)
+        else:
+            self._report(text)
+        return None
 
     def _why_left_out(self) -> str | None:
         """Return the reason not to start the app after this boot, or None."""
-        memory = self._platform.rtc_memory()
-        if memory.startswith(_DISABLED):
-            self._platform.rtc_memory(b"")
-            return str(memory[len(_DISABLED) :], "utf8")
         if self._crashes.is_last_try():
             text = "%s is disabled until the next boot: this node has crashed repeatedly with it"
             return text % self.file
@@ -377,7 +537,10 @@ class Runner:
 
     def _locate(self, error: BaseException) -> str:
         """Return the location in the app where `error` was raised, like "app.py line 6"."""
-        for file, line in reversed(self._platform.traceback(error)):
+        return self._line_of(self._platform.traceback(error))
+
+    def _line_of(self, frames: list[tuple[str, int]]) -> str:
+        for file, line in reversed(frames):
             if file[:-3] in self._modules:
                 return "%s line %d" % (file, line)
         return self.file

@@ -2,7 +2,7 @@
 
 A timer checks the app, even while it sleeps or computes, and sends it a Ctrl-C, so the traceback
 shows where the app was. The Ctrl-C comes from a second console that is attached only for that
-moment. If the app catches it, another one is sent.
+moment. If the app catches it, another one is sent. The same timer watches the app's locks.
 """
 
 import io
@@ -12,10 +12,17 @@ import time
 import esp32
 import machine
 
-from raftnow.firmware.apps.runner import BLOCKED, INTERRUPTS_MAX, MEMORY_EXCEEDED
+from raftnow.firmware.apps.runner import (
+    BLOCKED,
+    INTERRUPTS_MAX,
+    LOCK_OVERDUE,
+    MEMORY_EXCEEDED,
+    WATCH_MS,
+    Runner,
+)
+from raftnow.firmware.health import supervisor
 from raftnow.raft.message import const
 
-_CHECK_MS = const(100)
 _BLOCKED_MS = const(800)  # leaves time for the next check, so an app is stopped within a second
 _LOADING_MS = const(5000)  # a large app takes seconds to compile
 _ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
@@ -69,21 +76,19 @@ def is_ctrl_c(error: BaseException) -> bool:
 
 
 class Stopper:
-    """A watchdog for one app. It calls `give_up(violation)` if the app cannot be stopped."""
+    """A watchdog for the current run of `runner`."""
 
-    def __init__(self, give_up):
-        self._why = (
-            None  # BLOCKED or MEMORY_EXCEEDED, from a violation until the end of that time slice
-        )
+    def __init__(self, runner: Runner):
+        self._why = None  # a violation, until the end of that time slice
         self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
         self._interrupts = 0  # in this time slice
         self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
         self._waits = 0
-        self._give_up = give_up
+        self._runner = runner
         self._began_ms = 0
         self._due_ms = None  # when to interrupt the app; None while it is not running
         self._timer = _last_timer()
-        self._timer.init(mode=machine.Timer.PERIODIC, period=_CHECK_MS, callback=self._check)
+        self._timer.init(mode=machine.Timer.PERIODIC, period=WATCH_MS, callback=self._check)
 
     def close(self):
         """Stop watching, because the app has terminated."""
@@ -110,8 +115,7 @@ class Stopper:
         return self._why or self._earlier_why
 
     def end_slice(self) -> str | None:
-        """End the app's time slice. Return BLOCKED or MEMORY_EXCEEDED if it must be stopped, else
-        None.
+        """End the app's time slice. Return the violation if it must be stopped, else None.
 
         The stopper keeps watching, because the app's `finally` blocks may block too.
         """
@@ -133,21 +137,27 @@ class Stopper:
 
     def _check(self, timer):
         """Check the app. This timer callback may run between any two bytecode instructions."""
+        now_ms = supervisor.clock.now_ms()
+        is_overdue = self._runner.watch_locks(now_ms)
         if self._why is None:
             self._check_memory()
         if self._due_ms is None:
             if self._why is not None:  # `end_slice` will stop it, once the node lets it run again
                 self._waits += 1
                 if self._waits > _WAITS_MAX:
-                    self._give_up(self._why)
+                    self._runner.restart_without_app(self._why)
             return
-        if time.ticks_diff(time.ticks_ms(), self._due_ms) >= 0:
+        ticks = time.ticks_ms()
+        if time.ticks_diff(ticks, self._due_ms) >= 0:
             self._why = self._why or BLOCKED
+        elif is_overdue and time.ticks_diff(ticks, self._began_ms) >= WATCH_MS // 2:
+            self._why = self._why or LOCK_OVERDUE
         elif self._why is None or self._interrupts:
             return
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
-            self._give_up(self._why)
+            self._runner.restart_without_app(self._why)
+        self._runner.run.on_interrupt(self._why, now_ms)
         self.begin_slice()
         self.is_interrupting = True
         send_ctrl_c()

@@ -46,6 +46,10 @@ class Crashes:
     def crashed(self):
         """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
+        return self.count()
+
+    def count(self) -> bool:
+        """Count a crash that has ended an earlier start. Return False if that was not saved."""
         return self.set("crashes", self.get("crashes") + 1)
 
     def forget(self):

@@ -33,24 +33,28 @@ _is_armed = False
 clock = MonotonicClock()
 
 
+class Restart(BaseException):
+    """Raised by `restart`, with its arguments, so that the app is stopped on the way to `run`."""
+
+
 def needs_safe_mode():
     """Return True if the board must stay at the REPL, and print and log the reason."""
     why = None
     lost = get_crashes().count_unlogged(machine.reset_cause())
     if lost:
-        _log(lost)
+        log(lost)
     if _is_held(button()):
         why = "the BOOT button is held"
     elif get_crashes().limit_reached():
         trial = get_crashes().get(nvs.TRIAL)
         if trial > 0:  # firmware.restarts
             get_crashes().set(nvs.TRIAL, -trial)
-            _log("%d crashes in a row: from now on without the last change" % crashes.CRASHES_MAX)
+            log("%d crashes in a row: from now on without the last change" % crashes.CRASHES_MAX)
         else:
             why = "%d crashes in a row" % crashes.CRASHES_MAX
     if why:
         why = "safe mode: " + why
-        _log(why)
+        log(why)
         _say(why)
     return why is not None
 
@@ -68,9 +72,12 @@ def run(start):
         if run is not None:
             run()
             why = "the firmware has ended"
-        _log(why)
+        log(why)
     except KeyboardInterrupt:
         why = "stopped from the keyboard"
+    except Restart as request:
+        why, is_crash = request.args
+        _reset(why, is_crash)
     except BaseException as error:
         _crash(error)
         why = "stopped from the keyboard after a crash"
@@ -86,17 +93,26 @@ def log_error(error, prefix=""):
     """Print and log an exception. If an app raised it, `prefix` is a prefix that names the app."""
     sys.print_exception(error)
     text = prefix + repr(error)[:_REPR_MAX]
-    _log(text, lambda stream: sys.print_exception(error, stream))
+    log(text, lambda stream: sys.print_exception(error, stream))
 
 
 def restart(why, is_crash=False):
-    """Log the reason and restart the board. This counts as a crash only if `is_crash` is set."""
-    _log("restarts: " + why)
-    if is_crash:
-        get_crashes().crashed()
-    else:
-        get_crashes().record_clean_stop()
-    machine.reset()
+    """End the firmware, log the reason and restart the board. This never returns.
+
+    It counts as a crash only if `is_crash` is set.
+    """
+    raise Restart(why, is_crash)
+
+
+def _reset(why: str, is_crash: bool) -> None:
+    try:
+        log("restarts: " + why)
+        if is_crash:
+            get_crashes().crashed()
+        else:
+            get_crashes().record_clean_stop()
+    finally:
+        machine.reset()
 
 
 def start_watchdog(timeout_s):
@@ -175,7 +191,8 @@ def _leave_watchdog(timeout_ms):
         machine.WDT(timeout=timeout_ms)
 
 
-def _log(text, write_details=None):
+def log(text, write_details=None):
+    """Write an entry to the crash log, as crashes.write does."""
     cause = machine.reset_cause()
     cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
     facts = (get_crashes().starts(), clock.now_ms(), cause, text)

@@ -51,7 +51,7 @@ class VirtualBoard:
         self.state = "off"
         self.process = None
         self.boots = 0
-        self.pins = {}  # {output pin: level}
+        self.pins = {}  # {output pin: level}; only deep sleep and a power cut release a pin
         self._directory = directory
         self._air = air
         self._router = router
@@ -93,6 +93,7 @@ class VirtualBoard:
             "air_port": self._air.port,
             "supervisor_fd": supervisor,
             "reset_cause": CAUSES[cause],
+            "high_pins": [pin for pin, level in self.pins.items() if level == 1],
         }
         settings |= self.options
         if cause == "soft":
@@ -128,13 +129,14 @@ class VirtualBoard:
         """Kill the process, and switch off its radio."""
         self.state = state
         self._watchdog_due = self._reboots_at = None
+        if state == "off":
+            self.pins = {}
         process, self.process = self.process, None
         if process is None:
             return
         process.kill()
         process.wait()
         self._listen()
-        self.pins = {}
         os.close(self._messages)
         os.close(self._terminal)
         self._air.call("drop", process.pid, self.mac)
@@ -235,6 +237,8 @@ class VirtualBoard:
     def _reset(self, cause, asleep_ms=0):
         """Kill the process, and schedule a reboot after the deep sleep or REBOOT_PAUSE."""
         self.end("on")
+        if cause == "deepsleep":
+            self.pins = {}
         self._cause = cause
         wakes_at = time.monotonic() + asleep_ms / 1000
         self._reboots_at = max(wakes_at, self._started_at + REBOOT_PAUSE)

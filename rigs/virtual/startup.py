@@ -46,6 +46,12 @@ class Interruptible:
         self._chip.tell({"interrupts": character == 3})
 
 
+def soft_reboot():
+    """Restart the interpreter, as a chip does after a SystemExit that nothing has caught."""
+    print("MPY: soft reboot")
+    sys.modules["machine"]._chip.end("soft")
+
+
 def install(settings):
     """Initialize _chip and load the fakes. Return the fake `esp32` module."""
     sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/demo/fakes"]
@@ -70,7 +76,7 @@ def install(settings):
 
     import esp32
     import espnow  # noqa: F401
-    import machine
+    import machine  # noqa: F401
     import network
 
     for name in _PARTS:
@@ -82,7 +88,7 @@ def install(settings):
     sys.modules["micropython"] = Interruptible(_chip)
     for name in ("startup", "_chip", "heap", "nor", "airlink"):
         del sys.modules[name]
-    sys.atexit(machine.soft_reset)  # as Ctrl-D and sys.exit() do at a chip's prompt
+    sys.atexit(soft_reboot)  # as Ctrl-D and sys.exit() do at a chip's prompt
     gc.collect()
     _chip.ballast = bytearray(gc.mem_free() - _chip.HEAP)
     _chip.heap_of_fakes = gc.mem_alloc()
@@ -160,7 +166,7 @@ def run(name, namespace):
         exec(code, namespace)
         return True
     except SystemExit:
-        sys.modules["machine"].soft_reset()
+        soft_reboot()
     except BaseException as error:
         sys.print_exception(error)
     return False

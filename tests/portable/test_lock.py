@@ -22,22 +22,31 @@ def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
     assert events == sorted(events) and len(set(events)) == 4
 
 
-def test_body_is_cancelled_until_it_has_left_and_then_lock_lost_is_raised():
+def test_body_is_cancelled_once_and_lock_lost_is_raised_even_if_it_catches_that():
     nodes, cancelled = Nodes(), []
     node_id = nodes.follower()
 
     async def stubborn():
         async with nodes[node_id].lock("pump", ttl=1):
             nodes.isolate(node_id)
-            for _ in range(3):
+            for ms in (600, 50, 50):
                 try:
-                    await nodes.sleep(600)
+                    await nodes.sleep(ms)
                 except asyncio.CancelledError:
                     cancelled.append(nodes.testbed.now_ms)
                     nodes.isolate()  # too late
 
     assert raises(raftnow.LockLost, nodes.do, stubborn(), 2500)
-    assert len(cancelled) == 3 and cancelled[-1] - cancelled[0] <= 10
+    assert len(cancelled) == 1
+
+
+def test_entering_in_another_task_is_refused():
+    nodes = Nodes()
+
+    async def main():
+        await asyncio.create_task(nodes[1].lock("pump").__aenter__())
+
+    assert raises(RuntimeError, nodes.do, main())
 
 
 def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
@@ -158,7 +167,12 @@ def test_bad_arguments_and_a_full_store_raise():
     for name, ttl in ((1, 2), ("x", "2"), ("x", True)):
         assert raises(TypeError, lambda name=name, ttl=ttl: nodes[1].lock(name, ttl=ttl))
     nodes.do(nodes[1].set("a", "x" * 90))
-    assert raises(raftnow.StoreFull, nodes.do, nodes[1].lock("pump").__aenter__())
+
+    async def enter():
+        async with nodes[1].lock("pump"):
+            pass
+
+    assert raises(raftnow.StoreFull, nodes.do, enter())
 
 
 def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():

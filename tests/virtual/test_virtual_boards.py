@@ -215,6 +215,21 @@ print("cause", machine.reset_cause())
     boards.wait_for("board", "cause 3")
 
 
+def test_a_pin_stays_high_through_a_reset_but_not_through_deep_sleep(boards):
+    main = """
+import machine
+pin = machine.Pin(5, machine.Pin.OUT)
+cause = machine.reset_cause()
+print("cause", cause, "level", pin.value())
+pin.on()
+{1: machine.reset, 2: machine.soft_reset, 5: lambda: machine.deepsleep(1), 4: print}[cause]()
+"""
+    boards.add("board", files={"main.py": main})
+    boards.start("board")
+    console = boards.wait_for("board", "cause 4 level 0")
+    assert "cause 2 level 1" in console and "cause 5 level 1" in console
+
+
 def test_board_whose_process_exits_is_marked_dead(boards):
     boards.add("board")
     boards.start("board")

@@ -10,10 +10,11 @@ import operator
 import sys
 from collections.abc import Callable
 from traceback import walk_tb
+from types import CoroutineType
 
 from raftnow.firmware.apps.runner import BLOCKED, Platform, Run, Runner
 from raftnow.firmware.cluster import wake_tasks
-from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset, Unstoppable
+from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.node
 _ROUNDS = 8  # maximum number of asyncio loop iterations per step
@@ -104,19 +105,41 @@ class SimulatedPlatform(Platform):
             return
         assert runner.run is not None
         run, had_failed = runner.run, runner.run.error is not None
-        try:
+        with self._restarting_by_force():
             self._run_tasks(run)
-        except Unstoppable as error:
-            self._node.world.app_failed(self._node, error)
-            runner.restart_without_app(BLOCKED)
-        except Reset:
-            self._node.world.reset_after_crash(self._node.id, "after machine.reset()")
-        else:
-            # sys.exit() and deep sleep end a run too, but are not failures.
+            runner.check_locks()
+            # sys.exit(), a reset and deep sleep end a run too, but are not failures.
             if not had_failed and (run.violation or isinstance(run.error, Exception)):
                 self._node.world.app_failed(self._node, run.error)
             if self._chip.held_us:
                 self._node.world.stall(self._node.id, self._chip.held_us / 1000)
+
+    def halt(self, crash: Exception | None) -> None:
+        """Stop the app, as in Runner.halt. The node is off afterwards if that has taken force.
+
+        Only the node's own clock advances meanwhile.
+        """
+        node, runner = self._node, self._runner
+        if runner is None or runner.run is None:
+            return
+        runner.halt(crash)
+        with self._restarting_by_force():
+            with contextlib.suppress(Exception, SystemExit):  # the crash may happen again
+                while runner.supervise():
+                    self._run_tasks(runner.run)
+                    node.wake_up(node.now_us + self._chip.held_us + 1000 * STEP_MS)
+                    runner.check_locks()
+            runner.confirm_stopped()
+
+    @contextlib.contextmanager
+    def _restarting_by_force(self):
+        node = self._node
+        try:
+            yield
+        except Reset as error:
+            node.world.app_failed(node, error)
+            node.world.on_output(node.id, "restarts by force")
+            node.world.sleep(node.id, 0)
 
     def power_off(self) -> None:
         """Drop the app without running any more of its code."""
@@ -142,7 +165,7 @@ class SimulatedPlatform(Platform):
         return self._runner
 
     def _run_tasks(self, run: Run) -> None:
-        """Run the tasks that are due. Raises Reset if the app resets the node."""
+        """Run the tasks that are due. Raises Reset if the app is ended by force."""
         with self._counting_lines():
             try:
                 wake_tasks(run.cluster)
@@ -155,7 +178,7 @@ class SimulatedPlatform(Platform):
     @contextlib.contextmanager
     def _counting_lines(self):
         before = sys.gettrace()
-        self._chip.begin_step(self._modules.names)
+        self._chip.begin_step(self._modules.names, self._node.clock_ms())
         try:
             yield
         finally:
@@ -194,14 +217,18 @@ class SimulatedPlatform(Platform):
             lambda: node.now_us,
             lambda ms, call: loop.call_later(ms / 1000, call),
         )
+        self.chip.runner = self._runner
         self.chip.random, self.chip.on_output = node.app_random, node.set_output
+        self.chip.settings["high_pins"] = [
+            pin for pin, output in node.outputs.items() if output.get("level") == 1
+        ]
         self._modules = Modules(self.chip, self._sources, self.print_line)
         vars(self._modules.load("machine")).update(run.power_functions())
 
     def close(self) -> bool:
         # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
         # never does, so they are unwound now, on a halted chip.
-        self._chip.halted = GeneratorExit
+        self._chip.halted = GeneratorExit()
         with self._counting_lines(), contextlib.suppress(BaseException):
             self._loop.step()
         self._loop.close()
@@ -226,6 +253,15 @@ class SimulatedPlatform(Platform):
             frames.append((error.filename, error.lineno))
         return frames
 
+    def suspended_at(self, task: asyncio.Task) -> list[tuple[str, int]]:
+        while isinstance(awaited := getattr(task, "_fut_waiter", None), asyncio.Task):
+            task = awaited
+        frames, coroutine = [], task.get_coro()
+        while isinstance(coroutine, CoroutineType) and coroutine.cr_frame is not None:
+            frames.append((coroutine.cr_code.co_filename, coroutine.cr_frame.f_lineno))
+            coroutine = coroutine.cr_await
+        return frames
+
     def print_line(self, text: str) -> None:
         self._node.world.on_output(self._node.id, text)
 
@@ -234,8 +270,12 @@ class SimulatedPlatform(Platform):
         chip = FakeChip(node.mac, {}, node.rtc, lambda: node.now_us, lambda ms, call: None)
         return Modules(chip, {}, self.print_line).load("machine").RTC().memory(*data)
 
-    def restart(self, why: str) -> None:
-        self._node.world.reset(self._node.id, "without its app")
+    def force_restart(self, why: str) -> None:
+        self._chip.halted = Reset(why)
+        raise self._chip.halted
+
+    def reset(self) -> None:
+        self._node.world.reset_after_crash(self._node.id, "after machine.reset()")
 
     def deepsleep(self, *time_ms: int) -> None:
         if time_ms:

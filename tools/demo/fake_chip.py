@@ -20,7 +20,7 @@ from random import Random
 from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
 
-from raftnow.firmware.apps.runner import INTERRUPTS_MAX
+from raftnow.firmware.apps.runner import BLOCKED, INTERRUPTS_MAX, LOCK_OVERDUE, WATCH_MS, Runner
 from raftnow.tools.demo import framebuf
 from raftnow.tools.demo.part_names import name_in_caller
 
@@ -29,7 +29,8 @@ RTC_BYTES = 2050
 # An app that runs longer than this without yielding is stopped. A real chip executes about 100
 # lines per ms.
 STEP_MAX_MS = 1000
-LINES_MAX = 100 * STEP_MAX_MS
+_LINE_US = 10
+LINES_MAX = 1000 * STEP_MAX_MS // _LINE_US
 FREE_HEAP = 100_000
 # CPython modules that a board also has. Apps use them unchanged.
 SAME = """
@@ -47,11 +48,7 @@ class Blocked(KeyboardInterrupt):
 
 
 class Reset(KeyboardInterrupt):
-    """Raised when an app resets its node. Like Ctrl-C, it propagates through asyncio."""
-
-
-class Unstoppable(Reset):
-    """Raised in an app that blocks and keeps catching Blocked."""
+    """Raised, with the reason, when an app is ended by force. It propagates through asyncio."""
 
 
 class FakeChip:
@@ -68,6 +65,7 @@ class FakeChip:
         random: The source of the app's `random` module.
         on_output: Called with the message of `tell` after an output has changed.
         sources: The app, in which parts get their names.
+        runner: The supervisor of the app, if there is one.
     """
 
     def __init__(
@@ -83,14 +81,17 @@ class FakeChip:
         self.random = Random()
         self.on_output: Callable[[dict], object] = lambda message: None
         self.sources: dict[str, bytes] = {}
+        self.runner: Runner | None = None
         self.settings: dict = {}
         self.words: dict = {}
         self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
         self.held_us = 0  # time spent in time.sleep() during this step
         self.interrupts = 0  # number of times that Blocked was raised during this step
-        self.halted: type[BaseException] | None = None  # raised in app code that must not run
+        self.halted: BaseException | None = None  # raised in app code that must not run
         self._app_files: set[str] = set()
         self._lines = 0  # app lines executed since the step began, or since the last interrupt
+        self._began_ms = 0  # the step, on the clock of the firmware
+        self._busy_us = 0  # what the step would have taken on a chip so far
         self._hands = hands
         self._now_us = now_us
         self._later = later
@@ -127,10 +128,6 @@ class FakeChip:
         if pin in self._watchers:
             self._later(0, self._watchers[pin])
 
-    def end(self, reason: str) -> None:
-        self.halted = Reset
-        raise Reset
-
     def count(self, timer, run: int) -> None:
         """Schedule a machine.Timer's callback. It is skipped if the generation `run` is stale."""
 
@@ -148,18 +145,21 @@ class FakeChip:
     def sleep_us(self, us: int) -> None:
         """Block the entire node for `us` microseconds."""
         limit_us = 1000 * STEP_MAX_MS * (self.interrupts + 1)
-        self.held_us += max(0, us)
-        if self.held_us > limit_us:
-            self.held_us = limit_us
-            self._interrupt()
+        while us > 0:
+            if self.held_us >= limit_us:
+                self._interrupt(BLOCKED)
+            part_us = min(us, limit_us - self.held_us, self._until_watch_us())
+            us -= part_us
+            self.held_us += part_us
+            self._spend(part_us)
 
     # The counterpart of firmware.apps.stopper. It counts lines, because simulated time does not
     # advance during a step.
 
-    def begin_step(self, app_files: set[str]) -> None:
+    def begin_step(self, app_files: set[str], now_ms: int) -> None:
         """Count the lines executed in `app_files`, until the caller restores sys.settrace."""
-        self._app_files = app_files
-        self.held_us = self.interrupts = self._lines = 0
+        self._app_files, self._began_ms = app_files, now_ms
+        self.held_us = self.interrupts = self._lines = self._busy_us = 0
         self.resume_counting()
 
     def resume_counting(self) -> None:
@@ -183,15 +183,33 @@ class FakeChip:
     def _on_line(self, frame, event, argument):
         self._lines += 1
         if self._lines > LINES_MAX:
-            self._interrupt()
+            self._interrupt(BLOCKED)
+        self._spend(_LINE_US)
         return self._on_line
 
-    def _interrupt(self):
+    def _now_ms(self) -> int:
+        return self._began_ms + self._busy_us // 1000
+
+    def _until_watch_us(self) -> int:
+        return 1000 * WATCH_MS - self._busy_us % (1000 * WATCH_MS)
+
+    def _spend(self, us: int) -> None:
+        """Let `us` pass in the step, and watch the app's locks as often as a board's timer does."""
+        is_due = us >= self._until_watch_us() and self.halted is None
+        self._busy_us += us
+        if is_due and self.runner is not None and self.runner.watch_locks(self._now_ms()):
+            self._interrupt(LOCK_OVERDUE)
+
+    def _interrupt(self, violation: str) -> None:
+        if self.halted is not None:
+            raise self.halted
+        assert self.runner is not None and self.runner.run is not None
         self._lines = 0
         self.interrupts += 1
         if self.interrupts > INTERRUPTS_MAX:
-            self.halted = self.halted or Unstoppable
-        raise self.halted or Blocked
+            self.runner.restart_without_app(violation)
+        self.runner.run.on_interrupt(violation, self._now_ms())
+        raise Blocked
 
 
 class Modules:
@@ -349,8 +367,23 @@ def _asyncio():
     async def sleep_ms(ms):
         await asyncio.sleep(ms / 1000)
 
+    async def wait_for(awaitable, timeout):
+        """As MicroPython's, which always starts a task. CPython's differs between versions."""
+        task = asyncio.ensure_future(awaitable)
+        if timeout is None:
+            return await task
+        task.add_done_callback(lambda task: task.cancelled() or task.exception())  # it is awaited
+        try:
+            await asyncio.wait([task], timeout=timeout)
+        finally:
+            is_late = task.cancel()
+        if is_late:
+            await asyncio.wait([task])
+            raise TimeoutError
+        return task.result()
+
     async def wait_for_ms(awaitable, ms):
-        return await asyncio.wait_for(awaitable, ms / 1000)
+        return await wait_for(awaitable, ms / 1000)
 
     class ThreadSafeFlag(asyncio.Event):
         async def wait(self):
@@ -359,5 +392,6 @@ def _asyncio():
 
     module = _module("asyncio")
     vars(module).update(vars(asyncio))
-    vars(module).update(sleep_ms=sleep_ms, wait_for_ms=wait_for_ms, ThreadSafeFlag=ThreadSafeFlag)
+    vars(module).update(sleep_ms=sleep_ms, ThreadSafeFlag=ThreadSafeFlag)
+    vars(module).update(wait_for=wait_for, wait_for_ms=wait_for_ms)
     return module

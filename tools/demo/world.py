@@ -43,7 +43,9 @@ class LiveNode(SimulatedNode):
         random_range: Restricts the driver's random numbers: (0.2, 0.4) means 20 to 40 % of the
             requested range.
         hands: Maps a pin to the input value set by the user.
-        outputs: Maps a pin to its last output (FakeChip.tell), which outlasts the app.
+        outputs: Maps a pin to its last output (FakeChip.tell). As on an ESP32, that outlasts the
+            app and a reset, but not deep sleep or a power cut.
+        is_resetting: True while `power_off` stands for a reset.
         app_random: The source of the app's random numbers.
         rtc: The RTC memory, which survives a reset.
         crashes: Counts consecutive crashes.
@@ -51,6 +53,7 @@ class LiveNode(SimulatedNode):
     """
 
     random_range = (0.0, 1.0)
+    is_resetting = False
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
@@ -86,7 +89,8 @@ class LiveNode(SimulatedNode):
 
     def power_off(self):
         self.platform.power_off()
-        self.outputs.clear()
+        if not self.is_resetting:
+            self.outputs.clear()
         super().power_off()
 
     def random_below(self, n):
@@ -151,7 +155,7 @@ class AppWorld(World):
         return LiveNode
 
     def app_failed(self, node: LiveNode, error: BaseException) -> None:
-        """Called when the app on `node` has raised `error`, or has blocked the node."""
+        """Called when the app on `node` has raised `error`, has blocked, or is ended by force."""
 
     def outputs_changed(self) -> None:
         """Called from within an app that has changed an output pin."""
@@ -174,6 +178,7 @@ class AppWorld(World):
         """Cut the node's power for `lasts_s` seconds, or until start() if that is 0."""
         self._returns.pop(node_id, None)
         self._rebooting.discard(node_id)
+        self.nodes[node_id].outputs.clear()  # it may be in the middle of a reset
         self.crash(node_id)
         self.nodes[node_id].rtc = BytesIO(bytes(RTC_BYTES))
         if lasts_s:
@@ -185,18 +190,30 @@ class AppWorld(World):
         self._rebooting.discard(node_id)
         self.restart(node_id)
 
-    def reset(self, node_id: int, why: str = "") -> None:
+    def reset(self, node_id: int, why: str = "", is_crash: bool = False) -> None:
+        """Restart the node as its firmware does: stop the app, and then reset the chip."""
+        node, was_alive = self.nodes[node_id], self.nodes[node_id].alive
         self.on_output(node_id, "restarts " + why)
-        self.sleep(node_id, 0)
+        node.platform.halt(RuntimeError(why) if is_crash else None)
+        if was_alive and not node.alive:
+            return  # by force
+        if is_crash:
+            node.crashes.crashed()
+        node.is_resetting = True
+        self.crash(node_id)
+        node.is_resetting = False
+        self._boot_after(node_id, 0)
 
     def reset_after_crash(self, node_id: int, why: str) -> None:
         """Restart the node, and count that as a crash, as firmware.health.supervisor does."""
-        self.nodes[node_id].crashes.crashed()
-        self.reset(node_id, why)
+        self.reset(node_id, why, is_crash=True)
 
     def sleep(self, node_id: int, ms: float) -> None:
         """Put the node into deep sleep for `ms`, after which it reboots."""
         self.crash(node_id)
+        self._boot_after(node_id, ms)
+
+    def _boot_after(self, node_id: int, ms: float) -> None:
         self._rebooting.add(node_id)
         self._return_after(node_id, BOOT_MS + ms)
 

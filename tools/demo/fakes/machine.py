@@ -55,8 +55,7 @@ def reset():
 
 
 def soft_reset():
-    print("MPY: soft reboot")
-    _chip.end("soft")
+    raise SystemExit  # in MicroPython, this function is sys.exit
 
 
 def deepsleep(ms):
@@ -183,8 +182,8 @@ class RTC:
 class Pin:
     """A GPIO pin.
 
-    An output remembers its level. An input reads the level set by value() or the pull-up, inverted
-    while its button is pressed.
+    An output remembers its level, also through a reset. An input reads the level set by value() or
+    the pull-up, inverted while its button is pressed.
     """
 
     IN = 1
@@ -204,7 +203,7 @@ class Pin:
                 raise ValueError("invalid pin")
             pin = object.__new__(cls)
             pin._id = id
-            pin._level = 0
+            pin._level = 1 if id in _chip.settings.get("high_pins", ()) else 0
             pin._drives = False
             pin._handler = None
             cls._pins[id] = pin

@@ -1,0 +1,88 @@
+"""Apps that switch an output inside a lock, some of them carelessly.
+
+None of them falls under an exception in docs/how-to/one-active-controller.md, so two outputs are
+never on together. The fuzzer and the tests, on simulated nodes and virtual boards, run them.
+"""
+
+from textwrap import indent
+
+OUTPUT = 5
+
+_APP = """\
+import asyncio, machine, sys, time
+import raftnow
+pump = machine.Pin(%d, machine.Pin.OUT)
+if pump.value():
+    print("was still on")
+pump.off()
+forever = asyncio.Event().wait
+
+async def main(cluster):
+    while True:
+        try:
+            await hold(cluster, cluster.lock("pump", ttl=%s))
+        except raftnow.Error:
+            print("lost")
+            await asyncio.sleep(0.1)
+
+async def hold(cluster, lock):
+%s
+"""
+_INSIDE = """\
+async with lock:
+    try:
+        pump.on()
+%s
+    finally:
+%s"""
+
+
+def _inside(work: str, cleanup: str = "pump.off()") -> str:
+    return _INSIDE % (indent(work, 8 * " "), indent(cleanup, 8 * " "))
+
+
+def _retries(work: str) -> str:
+    return "while True:\n    try:\n        %s\n    except:\n        pass" % work
+
+
+# {name: the body of `hold`}
+BODIES = {
+    "careful": _inside("await forever()"),
+    "short finally": _inside("await forever()", "await asyncio.sleep(0.1)\npump.off()"),
+    "slow finally": _inside("await forever()", "await asyncio.sleep(3)\npump.off()"),
+    "blocking finally": _inside("await forever()", "time.sleep(3)\npump.off()"),
+    "bare except": _inside(_retries("await asyncio.sleep(1)")),
+    "bare except in a child": _inside(
+        "async def child():\n%s\nawait asyncio.create_task(child())"
+        % indent(_retries("await forever()"), 4 * " ")
+    ),
+    "busy when cancelled": _inside("try:\n    await forever()\nexcept:\n    while True: pass"),
+    "blocks": _inside("await asyncio.sleep(2)\ntime.sleep(20)"),
+    "blocks in a bare except": _inside("await asyncio.sleep(2)\n" + _retries("time.sleep(20)")),
+    "raises": _inside("await asyncio.sleep(2)\n1 / 0"),
+    "exits": _inside("await asyncio.sleep(2)\nsys.exit()"),
+    "resets": _inside("await asyncio.sleep(2)\nmachine.reset()"),
+    "soft reset": _inside("await asyncio.sleep(2)\nmachine.soft_reset()"),
+    "deep sleep": _inside("await asyncio.sleep(2)\nmachine.deepsleep(1000)"),
+    "enters with wait_for": (
+        "await asyncio.wait_for(lock.__aenter__(), 5)\n"
+        "try:\n    pump.on()\n    await forever()\n"
+        "finally:\n    pump.off()\n    await lock.__aexit__(None, None, None)"
+    ),
+    "enters in a helper task": (
+        "async def acquire():\n    await lock.__aenter__()\n"
+        "await asyncio.create_task(acquire())\npump.on()\nawait forever()"
+    ),
+    "never leaves": "await lock.__aenter__()\npump.on()\nawait forever()",
+}
+
+
+def line_of(statement: str, name: str) -> int:
+    """Return the number of the first line with `statement` in the app with the body `name`."""
+    text = source(name)
+    return text[: text.index(statement)].count("\n") + 1
+
+
+def source(name: str, ttl: float | None = None) -> str:
+    """Return the app with the body `name`, whose lock has this `ttl` in seconds."""
+    return _APP % (OUTPUT, ttl, indent(BODIES[name], 4 * " "))

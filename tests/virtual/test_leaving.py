@@ -1,0 +1,156 @@
+"""However a lock's body, its app or the firmware ends on a virtual board, its output goes off."""
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.tools.cli.main import app
+from rigs import lock_apps
+from rigs.lock_apps import OUTPUT
+from rigs.virtual.cluster import VirtualCluster
+from tests import app_endings
+from tests.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+
+TTL_S = 60  # so that a busy host does not cost a holder its lock
+LATE = "did not leave the lock 'pump' in time"
+STOPPED = "stopped from the keyboard"
+
+
+class Pumps(VirtualCluster):
+    """Virtual boards that run `source`, one of which has switched its output on."""
+
+    def __init__(self, source: str, nodes: int = 1):
+        super().__init__("test-leaving", nodes=nodes, app=source)
+        try:
+            wait_until(self.on)
+        except BaseException:
+            self.__exit__()
+            raise
+
+    def on(self) -> list[str]:
+        names = map(self.board, self.cluster.nodes)
+        return [name for name in names if self.boards.level(name, OUTPUT)]
+
+    def command(self, *words: str) -> None:
+        """Repeat a `raftnow` command until it succeeds."""
+        words += "--cluster", str(self.boards.directory / "cluster.toml")
+        wait_until(lambda: CliRunner().invoke(app, words).exit_code == 0)
+
+    def console_after_restart(self, name: str = "node1") -> str:
+        """Wait until the board has restarted and switched its output on again."""
+        wait_until(lambda: self.boards.log(name).read_text(errors="replace").count(", up") > 1)
+        wait_until(self.on)
+        return self.boards.log(name).read_text(errors="replace")
+
+
+def press_ctrl_c(running: VirtualCluster, until: str) -> str:
+    """Interrupt node 1, and return its console once it has printed `until`.
+
+    MicroPython prints and drops an exception in a timer callback, so Ctrl-C is then pressed again.
+    """
+    log, presses = running.boards.log("node1"), 0
+
+    def has_printed() -> bool:
+        nonlocal presses
+        console = log.read_text(errors="replace")
+        if until not in console and presses <= console.count("KeyboardInterrupt"):
+            running.boards.type("node1", "\x03")
+            presses += 1
+        return until in console
+
+    wait_until(has_printed)
+    return log.read_text(errors="replace")
+
+
+def with_work(statement: str) -> str:
+    """Return the careful app, whose body executes `statement`."""
+    return lock_apps.source("careful", TTL_S).replace("await forever()", statement)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        with_work("await forever()"),
+        with_work("while True: await asyncio.sleep(0)"),
+        lock_apps.source("short finally", TTL_S).replace(
+            "(0.1)\n            pump", "(0)\n            pump"
+        ),
+    ],
+    ids=["idle", "busy", "awaits in finally"],
+)
+def test_ctrl_c_switches_the_output_off(source):
+    with Pumps(source) as pumps:
+        press_ctrl_c(pumps, until=STOPPED)
+        wait_until(lambda: not pumps.on())
+        assert pumps.boards.boots("node1") == 1
+
+
+@pytest.mark.parametrize("statement", ["pass", "time.sleep(0.7)"], ids=["node", "app"])
+def test_ctrl_c_runs_every_finally_wherever_it_arrives(statement):
+    source = app_endings.SOURCE % ("print('READY'); " + statement)
+    with VirtualCluster("test-leaving", nodes=1, app=source) as running:
+        running.boards.wait_for("node1", "READY")
+        console = press_ctrl_c(running, until=STOPPED)
+        assert app_endings.cleaned_up(console.splitlines()) == app_endings.TASKS
+
+
+def test_ctrl_c_ends_a_body_that_stays_by_force():
+    with Pumps(lock_apps.source("bare except", TTL_S)) as pumps:
+        press_ctrl_c(pumps, until=LATE)
+        assert "was still on" not in pumps.console_after_restart()
+
+
+def test_restart_by_radio_switches_the_output_off():
+    with Pumps(with_work("await forever()")) as pumps:
+        pumps.command("fault", "reboot", "1")
+        console = pumps.console_after_restart()
+        assert LATE not in console and "was still on" not in console
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "machine.reset()",
+        "cluster._raft.tick = None",
+        "cluster._raft.tick = lambda *arguments: bytes(1 << 28)",
+    ],
+    ids=["reset by the app", "crash of the node", "node out of memory"],
+)
+def test_output_is_off_before_the_chip_is_reset(statement):
+    work = "await asyncio.sleep(0.5); %s; await forever()" % statement
+    with Pumps(with_work(work)) as pumps:
+        wait_until(lambda: pumps.boards.boots("node1") > 1)
+        console = pumps.boards.wait_for("node1", "has crashed repeatedly")
+        assert LATE not in console and "was still on" not in console and not pumps.on()
+
+
+@pytest.mark.parametrize("body", ["blocks", "blocks in a bare except"])
+def test_body_that_is_interrupted_is_ended_by_force(body):
+    with Pumps(lock_apps.source(body, TTL_S)) as pumps:
+        pumps.boards.wait_for("node1", "blocked this node for a second inside the lock 'pump'")
+        assert not pumps.on()
+
+
+def test_entering_with_wait_for_is_refused():
+    source = lock_apps.source("enters with wait_for")
+    with VirtualCluster("test-leaving", nodes=1, app=source) as running:
+        line = lock_apps.line_of("wait_for", "enters with wait_for")
+        running.boards.wait_for("node1", "line %d: RuntimeError: a lock must be entered" % line)
+
+
+def test_task_that_ends_inside_a_lock_is_ended_by_force():
+    source = lock_apps.source("enters in a helper task")
+    with VirtualCluster("test-leaving", nodes=1, app=source) as running:
+        console = running.boards.wait_for("node1", "has crashed repeatedly")
+        assert "a task that ended inside the lock" in console and "was still on" not in console
+
+
+@pytest.mark.parametrize("body", ["bare except", "busy when cancelled"])
+def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
+    with Pumps(lock_apps.source(body), nodes=3) as pumps:
+        holder = pumps.on()[0]
+        pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
+        pumps.boards.wait_for(holder, LATE)
+        assert holder not in pumps.on()
+        assert "was still on" not in pumps.boards.log(holder).read_text(errors="replace")
