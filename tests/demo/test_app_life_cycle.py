@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.firmware.apps.runner import Platform, Run
 from raftnow.firmware.health.housekeeping import HEALTHY_MS
@@ -47,7 +46,7 @@ def push(world, name, source):
             ),
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
-    world.touch(leader, lambda _: apps.activate(ADMIN_RUN, app.number))
+    world.touch(leader, lambda _: apps.activate(app.number))
 
 
 def reports(world):

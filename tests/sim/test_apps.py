@@ -2,7 +2,6 @@
 
 import pytest
 
-from raftnow.firmware.admin import ADMIN_RUN
 from raftnow.raft.core import Busy
 from raftnow.tools.boards import apps
 from raftnow.tools.sim.world import World
@@ -48,7 +47,7 @@ def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
     world = led(2)
     apps = world.nodes[world.leader()].driver.apps
     with pytest.raises(Busy):
-        apps.activate(ADMIN_RUN, 7)
+        apps.activate(7)
 
 
 def test_an_app_that_fails_on_most_nodes_is_replaced_by_the_previous_one():
