@@ -101,7 +101,7 @@ class Terminal(App):
         if self._paused:
             return
         model, link = self._watching.live.model, self._watching.link
-        self._state.update(printable(_state(model, link)))
+        self._state.update(printable(_state(self._watching.live, link)))
         nodes, keys = model.node_ids(), model.keys()
         names = ["[%s]" % shortened(printable(str(key)), LETTERS_MAX) for key in keys]
         stores = [node.store for node in model.nodes.values() if node.store]
@@ -162,8 +162,8 @@ def _fields(event):
     return {"type": event.kind, "node": event.node}.get
 
 
-def _state(model, link):
-    diagnosis = link.diagnosis()
+def _state(live, link):
+    model, diagnosis = live.model, link.diagnosis() or live.warning
     if diagnosis or not model.nodes:
         return diagnosis or "looking for the nodes …"
     leader = model.leader()

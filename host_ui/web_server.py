@@ -186,9 +186,12 @@ def is_ours(host: str) -> bool:
 
 
 def execute(presenter: Presenter, text: str) -> None:
-    """Execute a command from a browser, ignoring malformed input."""
-    with contextlib.suppress(AttributeError, TypeError, ValueError, RecursionError):
-        presenter.execute(json.loads(text, parse_constant=int))  # int() rejects NaN and Infinity
+    """Execute a command from a browser. The presenter validates it, and reports any error."""
+    try:
+        command = json.loads(text)
+    except (ValueError, RecursionError):
+        command = None
+    presenter.execute(command)
 
 
 def _same(given, secret):

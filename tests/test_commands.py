@@ -24,7 +24,7 @@ from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
-from tests.demo_cluster import DemoCluster
+from tests.demo_cluster import DemoCluster, is_forward
 
 
 @pytest.fixture
@@ -404,3 +404,23 @@ def test_command_never_uses_real_boards_because_the_demo_is_slow(garden, tmp_pat
     with slow:
         pass
     assert commands.find_cluster("") == str(tmp_path / "cluster.toml")
+
+
+def test_cluster_option_is_not_ignored_before_a_subcommand(garden):
+    code, output = raftnow("app", "--cluster", "other.toml", "back")
+    assert code == 1 and "raftnow app back --cluster other.toml" in output
+
+
+def test_subcommand_that_names_its_cluster_ignores_the_demo(garden, monkeypatch):
+    monkeypatch.setattr(commands, "is_running", lambda path: True)
+    assert "no previous app" in raftnow("app", "back", "--cluster", "cluster.toml")[1]
+
+
+def test_interrupted_write_says_that_its_result_is_unknown(garden):
+    def interrupt(datagram):
+        if is_forward(datagram):
+            raise KeyboardInterrupt
+
+    garden.network.loses = interrupt
+    code, output = raftnow("add", "n", "1", "--cluster", "cluster.toml")
+    assert code == 1 and "may or may not be committed" in output

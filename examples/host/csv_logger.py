@@ -17,9 +17,14 @@ async def main(prefix: str = "") -> None:
     async with raftnow.connect() as cluster:
         rows = csv.writer(sys.stdout, lineterminator="\n")
         rows.writerow(["time", "key", "value"])
-        async for key, value in cluster.watch(prefix=prefix):
-            rows.writerow([datetime.now().isoformat(timespec="seconds"), key, value])
-            sys.stdout.flush()
+        changes = cluster.watch(prefix=prefix)
+        while True:
+            try:
+                async for key, value in changes:
+                    rows.writerow([datetime.now().isoformat(timespec="seconds"), key, value])
+                    sys.stdout.flush()
+            except raftnow.Unavailable as error:  # changes may be missing; keep waiting for them
+                print(error, file=sys.stderr)
 
 
 if __name__ == "__main__":

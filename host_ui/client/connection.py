@@ -1,7 +1,6 @@
 """The store API for scripts on a host, on top of a `Link`. `raftnow.connect()` creates it."""
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
 TICK_S = 0.01
 AGAIN_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
 PATIENCE_MS = 1500  # a read that does not advance for this long moves to another node
+_CONFIRMATIONS = 5  # linearizable reads per timeout, which confirm the copy that `watch` follows
 _STATUS = "use 'raftnow status --json'"
 # {attribute of an app's `cluster` that a host lacks: what to do}
 APP_ONLY = {
@@ -42,7 +42,8 @@ class Connection(StoreApi):
     """A connection from a host to the store of a cluster. It has the same methods as an app has.
 
     A host has no copy of its own, so a stale read asks any one node, and raises Unavailable if none
-    answers. `watch` follows a copy that the connection keeps from its first use on.
+    answers. `watch` follows a copy that the connection keeps from its first use on. It raises
+    Unavailable if no quorum has confirmed that copy for `timeout_s`, and can then be resumed.
 
     Args:
         link: The link to the cluster.
@@ -60,8 +61,12 @@ class Connection(StoreApi):
         self._client.polls_in_background = False
         self._timeout_ms = 1000 * timeout_s
         self._node = node
+        self._read_node = 0  # the node that answered the last read
         self._copy = store_of(b"")
         self._copy_index = -1  # the applied index of `_copy`; -1 before the first read
+        self._confirmed_ms = 0  # when a quorum last confirmed `_copy`
+        self._failures = 0  # reads for `_copy` that have failed since then
+        self._warned_ms = 0  # when a watcher last raised Unavailable
         self._follower: asyncio.Task | None = None
 
     if not TYPE_CHECKING:  # a type checker must still report unknown attributes
@@ -92,6 +97,12 @@ class Connection(StoreApi):
     async def sleep(self, seconds: float) -> None:
         """Wait for `seconds` of the cluster's time, which a demo may slow down or pause."""
         await self._wait(lambda: False, 1000 * seconds)
+
+    async def reaches_quorum(self) -> bool:
+        """Return whether the node of the last read can serve a linearizable one, within 1.5 s."""
+        assert self._read_node, "there has been no read"
+        reading = await self._read_once(self._read_node, key_range("0"), LINEARIZABLE)
+        return reading.state == DONE
 
     async def _wait(self, is_done: Callable[[], object], timeout_ms: float = float("inf")) -> None:
         """Poll the link until `is_done()`, or for `timeout_ms`."""
@@ -132,6 +143,7 @@ class Connection(StoreApi):
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> KeyValueStore:
         reading = await self._fetch(key_range(key, prefix), STALE if stale else LINEARIZABLE)
+        self._read_node = reading.node
         return store_of(reading.mirror.snapshot())
 
     async def _fetch(self, keys: KeyRange, level: int) -> Reading:
@@ -162,38 +174,71 @@ class Connection(StoreApi):
         return reading
 
     def _best_node(self, failed: dict[int, int]) -> int:
-        """Choose a reachable node that has not failed lately, and among those the leader."""
+        """Choose a reachable node that has not failed lately: the leader, or the most current."""
         leader, reachable = self._link.leader(), self._reachable()
         return min(
             reachable or self._client.nodes,
-            key=lambda node: (failed.get(node, float("-inf")), node != leader),
+            key=lambda node: (failed.get(node, float("-inf")), node != leader, -self._index(node)),
         )
+
+    def _index(self, node: int) -> int:
+        """Return the applied index that `node` last reported."""
+        reported = self._client.nodes[node].reported
+        return reported[0] if reported else 0
 
     def _reachable(self) -> list[int]:
         since_ms = self._link.now_ms() - REACHABLE_MS
         return [node for node, seen in self._client.nodes.items() if seen.last_seen_ms > since_ms]
 
     async def _follow(self, revision: int) -> KeyValueStore:
-        follower = self._follower = self._follower or asyncio.create_task(self._keep_copy())
-        await self._wait(
-            lambda: follower.done() or self._copy_index >= 0 and self._copy.revision != revision
-        )
+        if self._follower is None:
+            self._confirmed_ms = self._link.now_ms()
+            self._follower = asyncio.create_task(self._keep_copy())
+        follower, began_ms = self._follower, self._warned_ms
+
+        def has_changed() -> bool:
+            return self._copy_index >= 0 and self._copy.revision != revision
+
+        def is_lost() -> bool:
+            # One failure is no proof: the script may have blocked the event loop during that read.
+            since_ms = self._link.now_ms() - max(self._confirmed_ms, began_ms)
+            return self._failures > 1 and since_ms >= self._timeout_ms
+
+        await self._wait(lambda: follower.done() or has_changed() or is_lost())
         if follower.done():
             follower.result()  # it ends only with an exception
+        if not has_changed():
+            self._warned_ms = self._link.now_ms()
+            why = self._unavailable("no quorum confirms them")
+            raise Unavailable("the watched values may be out of date: %s" % why)
         return self._copy
 
     async def _keep_copy(self) -> None:
-        """Keep `_copy` up to date. After a node's first read, it sends only the changes."""
+        """Keep `_copy` up to date. After a node's first read, it sends only the changes.
+
+        A node that was left behind answers stale reads for ever, so some reads are linearizable.
+        """
+        failed: dict[int, int] = {}  # as in `_fetch`
         while True:
-            with contextlib.suppress(Unavailable):
-                reading = await self._fetch(key_range(None), STALE)
-                # After a failover, the next node may be behind. A watcher must never go back.
-                if reading.applied_index > self._copy_index:
-                    self._copy_index = reading.applied_index
-                    self._copy.restore(reading.mirror.snapshot())
+            level = LINEARIZABLE if self._is_confirmation_due() else STALE
+            node = self._node or self._best_node(failed)
+            reading = await self._read_once(node, key_range(None), level)
+            if reading.state != DONE:
+                failed[node] = reading.started_ms
+                self._failures += 1
+            elif level == LINEARIZABLE:
+                self._confirmed_ms, self._failures = reading.started_ms, 0
+                failed.clear()
+            # After a failover, the next node may be behind. A watcher must never go back.
+            if reading.state == DONE and reading.applied_index > self._copy_index:
+                self._copy_index = reading.applied_index
+                self._copy.restore(reading.mirror.snapshot())
             await self._wait(lambda: False, AGAIN_MS)
-            await self._wait(self._is_copy_behind)
+            await self._wait(lambda: self._is_copy_behind() or self._is_confirmation_due())
+
+    def _is_confirmation_due(self) -> bool:
+        every_ms = self._timeout_ms / _CONFIRMATIONS
+        return self._copy_index >= 0 and self._link.now_ms() - self._confirmed_ms >= every_ms
 
     def _is_copy_behind(self) -> bool:
-        reports = [self._client.nodes[node].reported for node in self._reachable()]
-        return any((report[0] if report else 0) > self._copy_index for report in reports)
+        return self._copy_index < max(map(self._index, self._reachable()), default=0)

@@ -54,12 +54,13 @@ class NodeActions:
         faults = active_faults(self._history.model, now_ms)
         return set(next((f.groups[0] for f in faults if f.kind == "partition"), ()))
 
-    def do(self, fault: Fault, now_ms: int) -> None:
-        """Inject `fault`. Raises FaultError if that is not possible."""
+    def do(self, fault: Fault, now_ms: int) -> list[Command]:
+        """Inject `fault`, and return its requests. Raises FaultError if that is not possible."""
         if self._simulated and fault == Fault("heal"):
             self._simulated.heal()
-        self._begun[fault] = self._injector.do(fault, now_ms)
+        commands = self._begun[fault] = self._injector.do(fault, now_ms)
         self.tick(now_ms)
+        return commands
 
     def part(self, groups: list[list[int]], now_ms: int) -> None:
         """Partition the simulated nodes into `groups`."""

@@ -15,6 +15,7 @@ from raftnow.firmware.admin import NEIGHBOURS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.freshness import WARNING, Freshness
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import (
     Item,
@@ -142,12 +143,18 @@ class Live(History):
         self._keep_ms = keep_ms
         self._now_ms = now_ms
         self._neighbours_ms = now_ms  # when to ask next
+        self._freshness = Freshness()
         self._is_deaf = False  # True while no node is reachable
         self._back = ""  # the note to add when nodes are reachable again
 
     @property
     def last_ms(self) -> int:
         return max(self._last_ms, self._now_ms)
+
+    @property
+    def warning(self) -> str:
+        """A sentence for the user while the model's store may have fallen behind, otherwise ""."""
+        return WARNING if self._freshness.is_behind else ""
 
     def record(self, path: str) -> RecordingWriter:
         """Record the retained items and all later ones to the new file `path`.
@@ -167,6 +174,10 @@ class Live(History):
         self.take(link.poll())
         self.tick(now_ms)
         self._ask_about_silent_nodes(link, now_ms)
+        warning = self.warning
+        self._freshness.tick(link, self.model, now_ms)
+        if self.warning != warning:
+            self.note(now_ms, None, self.warning or "the values are up to date again")
         diagnosis = link.diagnosis()
         if self._is_deaf != bool(diagnosis):
             self._is_deaf = bool(diagnosis)

@@ -9,6 +9,7 @@ from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import STALE
 
 RUNS_MS = 1000  # time allowed for the nodes to start the new app
+LEADER_MS = 3000  # how long an upload waits for an election
 
 
 class AppDrop:
@@ -29,13 +30,18 @@ class AppDrop:
         self._name = ""
         self._number = 0
         self._poll_ms = None  # when to poll the nodes for their app status
+        self._led_ms = 0  # when there was last a leader
 
     def take(self, path: str, model: Model) -> None:
         """Start uploading the app at `path` to all reachable nodes.
 
         Raises:
-            ValueError: The app cannot be loaded.
+            ValueError: The app cannot be loaded, or cannot be deployed now.
         """
+        if self._push is not None:
+            raise ValueError(f"{self._name} is still being sent: wait, then drop your app again")
+        if self._link.leader() is None:
+            raise ValueError("there is no leader: wait for one, then drop your app again")
         self._name, bundle, self._number = self._load(path, self._link.is_simulated)
         nodes = [node.node_id for node in model.nodes.values() if not node.silent]
         self._push = Push(self._link.client, self._number, bundle, nodes)
@@ -49,6 +55,11 @@ class AppDrop:
                 # The model picks up the response.
                 self._link.client.read(node, now_ms, STALE, APP_STATUS)
         leader = self._link.leader()
+        if leader is not None:
+            self._led_ms = now_ms
+        elif self._push is not None and now_ms - self._led_ms > LEADER_MS:
+            self._push = None
+            self._show_text("the app was not deployed: there is no leader")
         if self._push is None or leader is None or not self._push.step(now_ms):
             return
         push, self._push = self._push, None

@@ -36,6 +36,7 @@ from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.qt import not_null
 
 HELP = "Select a fault. You can edit it below, for example: mute 3 30% for 10 s"
+IN_THE_PAST = "The past cannot be changed: press End to return to now, and try again."
 
 
 class FaultBanner(Banner):
@@ -111,7 +112,7 @@ class FaultBanner(Banner):
     def _do(self, fault: Fault) -> None:
         """Inject `fault`, after confirmation if the boards are real. Raises FaultError."""
         if self._actions is None or not self._window.player.live:
-            return
+            raise FaultError(IN_THE_PAST)
         if not (self._is_confirmed or self._simulated):
             question = "This injects a fault into real boards. It expires automatically. Continue?"
             answer = QMessageBox.question(self._window, "Faults", question)
@@ -142,7 +143,7 @@ class FaultBanner(Banner):
 
     def heal(self) -> None:
         """End all faults."""
-        self._do(Fault("heal"))
+        self.inject("heal")
 
 
 class FaultDialog(QDialog):

@@ -50,7 +50,7 @@ from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.demo_panels import ExampleBar, Output
 from raftnow.host_ui.viewer.docks import Docks, column, is_seen
 from raftnow.host_ui.viewer.events import Events, Frames, News
-from raftnow.host_ui.viewer.faults import FaultBanner
+from raftnow.host_ui.viewer.faults import IN_THE_PAST, FaultBanner
 from raftnow.host_ui.viewer.form import Form
 from raftnow.host_ui.viewer.invariants import InvariantBanner
 from raftnow.host_ui.viewer.keys import (
@@ -276,7 +276,8 @@ class Window(QMainWindow):
             action.triggered.connect(lambda _, node=node: self.select(node))
             self.addAction(action)
         if self.link is None:
-            others = [self.actions_by_name[name] for name in ("tour", "slow", "still", "press")]
+            names = "tour", "slow", "still", "press", "menu", "heal", "write"
+            others = [self.actions_by_name[name] for name in names]
             for action in (*self.menus[NODE].actions(), *others):
                 action.setEnabled(False)
         if self._run_scenario is not None:
@@ -378,7 +379,7 @@ class Window(QMainWindow):
         self.state.setText(self._state(model))
         self.news.refresh(model, player.at_ms)
         if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
-            self.error_banner.show_text(escape(self._status.diagnosis()))
+            self.error_banner.show_text(escape(self._status.diagnosis(self._live.warning)))
         if self.form is not None:
             self.form.setEnabled(player.live)
             self.form.refresh()
@@ -422,7 +423,9 @@ class Window(QMainWindow):
 
     def _menu(self, where: QPoint | None = None) -> None:
         """Open the Node menu as a context menu."""
-        if self.player.live:
+        if not self.player.live:
+            self.show_error(IN_THE_PAST if self.link else "A recording cannot be changed.")
+        else:
             middle = self.topology.mapToGlobal(self.topology.rect().center())
             self.menus[NODE].popup(where or middle)
 
@@ -529,7 +532,9 @@ class Window(QMainWindow):
     # Navigation between panels.
 
     def _to_form(self) -> None:
-        if self.form is not None and self.player.live:
+        if not self.player.live:
+            self.show_error(IN_THE_PAST)
+        elif self.form is not None:
             self.form.setEnabled(True)  # the next refresh would do it, but keys may arrive earlier
             self.docks.show("store")
             (self.form.value if self.form.key.text() else self.form.key).setFocus()
@@ -576,8 +581,11 @@ class Window(QMainWindow):
     def dropEvent(self, event: QDropEvent) -> None:
         """Send the dropped app to all nodes."""
         assert self._drop is not None  # else the window accepts no drops
+        urls = not_null(event.mimeData()).urls()
         try:
-            self._drop.take(not_null(event.mimeData()).urls()[0].toLocalFile(), self.history.model)
+            if len(urls) > 1:
+                raise ValueError("Drop one file, or one folder that has all the files of your app.")
+            self._drop.take(urls[0].toLocalFile(), self.history.model)
         except ValueError as error:
             self.show_error(str(error))
 

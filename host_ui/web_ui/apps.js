@@ -83,8 +83,7 @@ export class Apps {
   }
 
   start(example, source) {
-    this.running = { example, source };
-    this.sendCommand("run", example.name, source);
+    if (this.sendCommand("run", example.name, source)) this.running = { example, source };
     this.showStatus();
   }
 
@@ -120,7 +119,12 @@ export class Apps {
   }
 
   async share() {
-    await navigator.clipboard.writeText(new URL(`#app=${await packed(this.editor.text)}`, location));
+    const link = new URL(`#app=${await packed(this.editor.text)}`, location);
+    try {
+      await navigator.clipboard.writeText(link);
+    } catch {
+      return prompt("This page may not use the clipboard. Copy the link here:", link);
+    }
     $("share").textContent = "Copied";
     setTimeout(() => ($("share").textContent = "Copy a link"), COPIED_MS);
   }

@@ -1,13 +1,14 @@
 """The web UI's presenter. View states and commands are plain, JSON-serializable data."""
 
-from collections.abc import Callable, Sequence
+import inspect
+from collections.abc import Callable
 
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
 from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.host_ui.client.store_text import editable_text, read_key, read_values
-from raftnow.host_ui.model.lessons import Lesson
+from raftnow.host_ui.model.lessons import LESSONS, Lesson
 from raftnow.host_ui.model.log_table import log_table
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_actions import NodeActions
@@ -27,6 +28,7 @@ from raftnow.host_ui.model.timeline import History, Live
 EVENTS_MAX = 60  # per view state
 MARKS_MAX = 60
 ENTRIES_MAX = 16  # of each node's log
+NUMBER_MAX = 1 << 53  # JavaScript's integers are exact up to here
 
 
 class Presenter:
@@ -49,6 +51,7 @@ class Presenter:
         self._actions = NodeActions(live, link.client, self._simulated)
         self._commands: list[Command] = []  # commands whose result has not been reported yet
         self._notices: list[tuple[str, str]] = []  # (kind, text) to show to the user
+        self._executed = 0  # number of commands from the page
         self._lesson: Lesson | None = None
         self._watch(Player(live, live=True))
 
@@ -78,9 +81,10 @@ class Presenter:
         marks = list(routed(marks, model))
         self._events, self._marks = model.event_count, model.mark_count
         diagnosis = self._link.diagnosis() if player.live else ""
+        notices = self._news()
         return {
             "title": self._title(scene, diagnosis),
-            "error": diagnosis,
+            "error": diagnosis or (self._live.warning if player.live else ""),
             "nodes": [self._node(seen, model, now_ms) for _, seen in sorted(scene.nodes.items())],
             "groups": scene.groups,
             "logs": self._logs(model, scene),
@@ -91,7 +95,9 @@ class Presenter:
             "marks": [[sign_of(mark), mark.src, mark.dst] for mark in marks[-MARKS_MAX:]],
             "time": self._time(),
             "lesson": self._lesson and self._asked(self._lesson),
-            "notices": self._news(),
+            "notices": notices,
+            # If this is less than the page has sent, it lacks a result.
+            "finished": self._executed - len(self._commands),
         }
 
     def _title(self, scene, diagnosis):
@@ -169,6 +175,8 @@ class Presenter:
         """Return and clear the pending notices, including the results of finished commands."""
         for command in [command for command in self._commands if command.finished]:
             self._commands.remove(command)
+            if command.is_admin_request and command.state == DONE:
+                continue  # a fault shows in the topology view and in the events
             kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
             self._notices.append((kind, "%s: %s" % (command.words, command.text)))
         notices, self._notices = self._notices, []
@@ -176,15 +184,20 @@ class Presenter:
 
     # Commands.
 
-    def execute(self, command: Sequence) -> None:
+    def execute(self, command: object) -> None:
         """Execute a user command. Errors are reported as notices in the next view state.
 
         Args:
-            command: The name of a `do_*` method without its prefix, followed by its arguments.
+            command: Untrusted. A list of the name of a `do_*` method without its prefix, followed
+                by its arguments.
         """
-        name, *args = command
+        self._executed += 1
         try:
-            getattr(self, "do_" + name)(*args)
+            name, *args = command if isinstance(command, list | tuple) and command else [""]
+            method = getattr(self, "do_" + name, None) if isinstance(name, str) else None
+            if method is None or not _accepts(method, args):
+                raise ValueError("the page has sent a malformed command: reload it")
+            method(*args)
             self._link.flush()
         except (FaultError, ValueError) as error:
             self._notices.append(("bad", str(error)))
@@ -207,10 +220,12 @@ class Presenter:
         """Inject a fault in command line syntax, such as "kill 3". Only for simulated nodes."""
         if not self._simulated:
             raise FaultError("the web UI can only inject faults into simulated nodes")
-        self._actions.do(parse(words), self._link.now_ms())
+        self._commands += self._actions.do(parse(words), self._link.now_ms())
 
     def do_set_input(self, node: int, pin: int, value: float) -> None:
         """Set an input of a simulated node: a button (1 pressed, 0 released) or a slider."""
+        if not self._simulated:
+            raise FaultError("only simulated nodes have inputs that the web UI can set")
         self._simulated.set_input(node, pin, value)
 
     def do_go(self, at_ms: float) -> None:
@@ -230,14 +245,25 @@ class Presenter:
         self._watch(Player(self._live, live=True))
 
     def do_lesson(self, name: str) -> None:
-        if self._run_scenario is not None:
-            player = Player(self._run_scenario(name), live=False)
-            self._lesson = Lesson(name, player)
-            self._watch(player)
+        if self._run_scenario is None or name not in LESSONS:
+            raise ValueError("there is no lesson “%s” here" % name)
+        player = Player(self._run_scenario(name), live=False)
+        self._lesson = Lesson(name, player)
+        self._watch(player)
 
     def do_guess(self, word: str) -> None:
         if self._lesson:
             self._lesson.guess(word)
+
+
+def _accepts(method: Callable, args: list) -> bool:
+    """Return whether `args` have the types in the signature of `method`, and are not huge."""
+    kinds = [parameter.annotation for parameter in inspect.signature(method).parameters.values()]
+    return len(args) == len(kinds) and all(
+        (type(arg) is kind or (type(arg), kind) == (int, float))
+        and (kind is str or abs(arg) < NUMBER_MAX)  # False for NaN, too
+        for arg, kind in zip(args, kinds, strict=True)
+    )
 
 
 def _part(part: dict) -> dict:

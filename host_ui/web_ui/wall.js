@@ -5,22 +5,28 @@ import { make, set } from "./dom.js";
 
 const KINDS = ["switch", "number", "text"];
 const ON_OFF = { 1: "0", 0: "1", true: "false", false: "true", on: "off", off: "on" };
-const NOTICE_MS = 4000;
+const NOTICE_MS = 8000;
+const WANTED_MS = 2000; // a write shows in its tile within this time
 
-/** `tiles` and `choices` are container elements, `sendCommand` is the source's, `name` is the cluster's. */
+/** `tiles`, `notices` and `choices` are container elements, `sendCommand` is the source's, `name` is the cluster's. */
 export class Wall {
-  constructor(tiles, choices, sendCommand, name) {
-    Object.assign(this, { tiles, choices, sendCommand });
+  constructor(tiles, notices, choices, sendCommand, name) {
+    Object.assign(this, { tiles, notices, choices, sendCommand });
     this.storageKey = `wall ${name}`;
     this.chosen = JSON.parse(localStorage.getItem(this.storageKey) ?? "{}"); // key: {kind, name}
     this.shown = new Map();
     this.known = "";
+    this.isTyping = false; // a rebuild would then discard the text
+    for (const parent of [tiles, choices]) {
+      parent.addEventListener("input", () => (this.isTyping = true));
+      for (const type of ["change", "focusout"]) parent.addEventListener(type, () => (this.isTyping = false));
+    }
   }
 
   /** Update the tiles from the `keys` of a view state. */
   show(keys) {
     const names = keys.map(([key]) => key).join("\n");
-    if (names !== this.known) {
+    if (names !== this.known && !this.isTyping) {
       this.known = names;
       this.offer(keys);
       this.build(keys);
@@ -31,8 +37,8 @@ export class Wall {
   /** Show the result of a write, unless it succeeded. */
   showNotice(kind, text) {
     if (kind === "good") return; // the tile already shows the new value
-    const notice = make("p", { className: `said ${kind}`, role: "alert", textContent: text });
-    this.tiles.append(notice);
+    const notice = make("p", { className: kind, role: "alert", textContent: text });
+    this.notices.append(notice);
     setTimeout(() => notice.remove(), NOTICE_MS);
   }
 
@@ -66,8 +72,16 @@ export class Wall {
     // Without a selection, show all keys.
     const seen = (selected.length ? selected : keys).map(([key, value]) => {
       const { kind = usual(value), name = "" } = this.chosen[key] ?? {};
-      const [tile, show] = TILES[kind](name || key, (wanted) => this.sendCommand("set", key, wanted));
-      this.shown.set(key, show);
+      // A second click continues from the first, even if the tile does not show that yet.
+      let [latest, wanted, wantedUntil] = [value, null, 0];
+      const [tile, show] = TILES[kind](name || key, (next) => {
+        wanted = next(performance.now() < wantedUntil ? wanted : latest);
+        if (this.sendCommand("set", key, wanted)) wantedUntil = performance.now() + WANTED_MS;
+      });
+      this.shown.set(key, (now) => {
+        if (now === wanted) wantedUntil = 0;
+        show((latest = now));
+      });
       show(value);
       return tile;
     });
@@ -80,23 +94,19 @@ function usual(value) {
   return /^-?\d+(\.\d+)?$/.test(value) ? "number" : "text";
 }
 
-// Each factory returns [tile element, function that displays a value].
+// Each factory returns [tile element, function that displays a value]. It calls `change` with a function
+// from the present value to the new one.
 const TILES = {
   switch(name, change) {
     const tile = make("button", { className: "tile", role: "switch" }, make("span", {}, name), make("i"));
-    let value = "0";
-    tile.onclick = () => change(ON_OFF[value] ?? "0");
-    const show = (now) => {
-      value = now;
-      set(tile, { ariaChecked: String(!["0", "false", "off"].includes(now)) });
-    };
-    return [tile, show];
+    tile.onclick = () => change((value) => ON_OFF[value] ?? "0");
+    return [tile, (value) => set(tile, { ariaChecked: String(!["0", "false", "off"].includes(value)) })];
   },
 
   number(name, change) {
     const shown = make("output");
     // Keep the number of decimals: in binary floating point, 1.1 - 1 is 0.10000000000000009.
-    const step = (by) => () => change((Number(shown.value) + by).toFixed(shown.value.split(".")[1]?.length ?? 0));
+    const step = (by) => () => change((value) => (Number(value) + by).toFixed(value.split(".")[1]?.length ?? 0));
     const less = make("button", { textContent: "−", ariaLabel: `${name}: less`, onclick: step(-1) });
     const more = make("button", { textContent: "+", ariaLabel: `${name}: more`, onclick: step(1) });
     const tile = make("div", { className: "tile" }, make("span", {}, name), less, shown, more);
@@ -105,7 +115,7 @@ const TILES = {
 
   text(name, change) {
     const field = make("input", { ariaLabel: name, autocomplete: "off" });
-    field.onchange = () => change(field.value);
+    field.onchange = () => change(() => field.value);
     const tile = make("div", { className: "tile" }, make("span", {}, name), field);
     return [tile, (value) => field.matches(":focus") || set(field, { value })];
   },

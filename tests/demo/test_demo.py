@@ -8,11 +8,13 @@ from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.watch import Watch
+from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 
 def run_cli(*words):
@@ -81,6 +83,25 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
         assert simulated.state.nodes[first] == [{"kind": "lamp", "pin": 2, "name": "", "level": 1}]
         done = CliRunner().invoke(cli.app, ["fault", "kill", "9", *file])
         assert done.exit_code == 1 and "there is no node 9" in done.output
+
+
+def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
+    wait_until(lambda: demo.world.nodes[1].alive)
+    monkeypatch.setattr("raftnow.tools.cli.faults.WAIT_S", 0.5)
+    monkeypatch.setattr(SimulationControl, "__bool__", lambda _: True)
+    monkeypatch.setattr(SimulationControl, "_act", lambda *words: None)
+    done = CliRunner().invoke(cli.app, ["fault", "kill", "1", "--cluster", str(demo.cluster.path)])
+    assert done.exit_code == 1 and "may or may not" in done.output
+
+
+def test_web_ui_reports_a_rejected_fault(demo):
+    with Watch(demo.cluster) as watching:
+        link = watching.link
+        presenter = Presenter(link, watching.live)
+        link.wait_leader(WAIT_S)
+        presenter.execute(["fault", "transfer 9"])
+        assert link.run(link.client.finished, WAIT_S)
+        assert [kind for kind, _ in presenter.view_state()["notices"]] in (["bad"], ["warn"])
 
 
 def test_identical_output_of_all_nodes_is_merged(demo):

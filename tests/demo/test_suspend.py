@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.host_ui.client import link
+from raftnow.host_ui.client.simulated import SimulationClock, SimulationState
 from raftnow.tools.demo import browser_demo
 
 STEP_MS = 10
@@ -38,3 +39,14 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
     run(2000)
     assert demo._link.now_ms() - before_ms == pytest.approx(2000, abs=200)
     assert command.state == "committed" and demo._link.leader() not in (first, None)
+
+
+def test_clock_does_not_jump_after_a_script_has_paused():
+    """The states that waited in the socket are old, so the next one is far ahead of them."""
+    host = SimpleNamespace(ms=0)
+    clock = SimulationClock(lambda: host.ms)
+    times_ms = []
+    for host.ms, simulated_ms in ((0, 0), (30_000, 4000), (30_010, 30_010), (30_210, 30_210)):
+        clock.synchronize(SimulationState(simulated_ms, 1, {}, ""))
+        times_ms.append(clock.now_ms())
+    assert times_ms[-1] - times_ms[1] == 210

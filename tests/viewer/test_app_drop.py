@@ -7,8 +7,11 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
+from raftnow.host_ui.viewer.app_drop import AppDrop
+from raftnow.host_ui.watch import Watch
 from raftnow.tools.cli.view import load
 from raftnow.tools.demo.demo import Demo
+from tests.demo_cluster import DemoCluster
 from tests.viewer.test_viewer import boxes, node_fact, open_window  # noqa: F401
 
 
@@ -46,3 +49,28 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         qtbot.waitUntil(lambda: not any(action.isChecked() for action in choices.values()))
         choices["pump"].trigger()
         qtbot.waitUntil(lambda: "pump" in window.model.lock_holders())
+
+
+@pytest.mark.parametrize("is_dropped_first", [False, True])
+def test_dropped_app_does_not_wait_in_silence_for_a_leader(is_dropped_first):
+    with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
+        link, texts = watching.link, []
+        drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
+
+        def run(seconds):
+            for _ in range(20 * seconds):
+                watching.poll()
+                drop.tick(link.now_ms())
+                cluster.sleep(0.05)
+
+        run(1)
+        if is_dropped_first:
+            drop.take("a.py", watching.live.model)
+        cluster.kill(1)
+        cluster.kill(2)
+        run(6)
+        if is_dropped_first:
+            assert "not deployed" in texts[-1]
+        else:
+            with pytest.raises(ValueError, match="no leader"):
+                drop.take("a.py", watching.live.model)

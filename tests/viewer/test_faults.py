@@ -241,3 +241,10 @@ def test_faults_on_real_boards_need_confirmation(open_window, cluster, qtbot, mo
     wanted = ["pause 4 2000 ms", "reboot 4"]
     qtbot.waitUntil(lambda: acts(window) == wanted)
     assert answers == []
+
+
+def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
+    window.player.toggle()
+    for name in ("power", "heal", "write", "menu"):
+        window.actions_by_name[name].trigger()
+    assert ["press End" in text for text in boxes(window)] == [True] * 4 and acts(window) == []

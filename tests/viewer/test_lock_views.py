@@ -57,7 +57,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
         holder, dead = NAMES[pumping(demo) - 1], NAMES[first - 1]
         view = presenter.view_state()
-        assert "%s holds pump" % holder in terminal._state(live.model, link)
+        assert "%s holds pump" % holder in terminal._state(live, link)
         link.run(lambda: False, 1)
         rows = {row.head: row.cells for row in tables.of_stores(live.model, link.now_ms())}
     assert view["locks"] == [["pump", holder]]

@@ -15,7 +15,15 @@ from raftnow.host_ui.model.node_state import node_label
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
 from raftnow.tools.boards.apps import load
 from raftnow.tools.boards.apps import push as send
-from raftnow.tools.cli.common import ClusterFile, Json, connect, fail, progress
+from raftnow.tools.cli.common import (
+    ClusterFile,
+    ClusterName,
+    Json,
+    connect,
+    fail,
+    find_cluster,
+    progress,
+)
 
 group = typer.Typer()
 commands = typer.Typer()
@@ -26,14 +34,17 @@ POLLS = 3  # waits of FAILS_S each: enough for crashed nodes to restart
 
 
 @commands.callback(invoke_without_command=True)
-def show(context: typer.Context, cluster: ClusterFile = "", as_json: Json = False):
+def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = False):
     """Show or change the app that all nodes run.
 
     Without a subcommand, show each node's app, its uptime and its errors.
     """
     if context.invoked_subcommand is not None:
+        if cluster:
+            words = context.invoked_subcommand, cluster
+            fail("put the option after the subcommand: raftnow app %s --cluster %s" % words)
         return
-    with connect(cluster) as link:
+    with connect(find_cluster(cluster)) as link:
         reports = read_running(link, link.present())
     if as_json:
         nodes = {

@@ -4,6 +4,7 @@ import importlib
 import os
 import pathlib
 import sys
+from collections.abc import Callable
 from typing import Annotated, NoReturn
 
 import typer
@@ -35,15 +36,15 @@ def find_cluster(named: str) -> str:
     return str(CLUSTER_FILE)
 
 
-ClusterFile = Annotated[
-    str,
-    typer.Option(
-        "--cluster",
-        callback=find_cluster,
-        show_default="the running demo's, otherwise the nearest %s" % PATH,
-        help="The cluster file.",
-    ),
-]
+def _cluster_option(callback: Callable[[str], str] | None):
+    default = "the running demo's, otherwise the nearest %s" % PATH
+    return typer.Option(
+        "--cluster", callback=callback, show_default=default, help="The cluster file."
+    )
+
+
+ClusterFile = Annotated[str, _cluster_option(find_cluster)]
+ClusterName = Annotated[str, _cluster_option(None)]  # as it was typed, for `find_cluster`
 Json = Annotated[bool, typer.Option("--json", help="Print machine-readable JSON.")]
 Ports = Annotated[
     list[str] | None,

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from raftnow.host_ui.client.faults import KINDS, POWER, FaultError, FaultInjector, parse
+from raftnow.host_ui.client.faults import KINDS, POWER, Fault, FaultError, FaultInjector, parse
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.tools.cli.common import ClusterFile, connect, fail
@@ -52,9 +52,17 @@ def fault(
         except FaultError as error:
             fail(error)
         if wanted.kind in POWER:
+            if not link.run(lambda: _has_switched(simulated, wanted), WAIT_S):
+                fail("the demo has not confirmed '%s': it may or may not be in effect" % wanted)
             echo("%s: %s" % (wanted, KINDS[wanted.kind][0]))
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
     for command in commands:
         is_one_of_several = len(commands) > 1 and command.fault is None  # faults name their node
         echo("%s: %s" % (command.words, command.text) if is_one_of_several else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
+
+
+def _has_switched(simulated: SimulationControl, fault: Fault) -> bool:
+    """Return whether the demo reports the power that `fault`, a kill or a start, asks for."""
+    state, is_off = simulated.state, fault.kind == "kill"
+    return state is not None and all((state.nodes[node] is None) == is_off for node in fault.nodes)

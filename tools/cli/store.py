@@ -1,6 +1,7 @@
 """Commands that read and change the store."""
 
 import asyncio
+import contextlib
 import json
 import math
 import sys
@@ -68,13 +69,23 @@ def get(
     cluster: ClusterFile = "",
 ):
     """Print the value of a key, or all keys and values."""
+
+    def read(action: Callable[[Connection], Awaitable[T]]) -> T:
+        async def checked(store: Connection) -> T:
+            result = await action(store)
+            if stale and not await store.reaches_quorum():
+                progress("this may be out of date: the node that answered reaches no quorum")
+            return result
+
+        return run(cluster, node, checked)
+
     if key:
-        value = run(cluster, node, lambda store: store.get(key, stale=stale))
+        value = read(lambda store: store.get(key, stale=stale))
         if value is None:
             fail("there is no key %s: 'raftnow get' shows all keys" % value_text(key))
         echo(json.dumps(value, default=to_json) if as_json else format_text(value))
         return
-    values = dict(run(cluster, node, lambda store: store.items(stale=stale)))
+    values = dict(read(lambda store: store.items(stale=stale)))
     if as_json:
         echo(json.dumps(values, default=to_json))
     elif values:
@@ -145,16 +156,32 @@ def change(cluster: str, node: str | None, write: Callable[[Connection], Awaitab
         assert store.last_write is not None
         return store.last_write.text
 
-    echo(run(cluster, node, written))
+    try:
+        echo(run(cluster, node, written))
+    except KeyboardInterrupt:
+        fail("interrupted: the change may or may not be committed. 'raftnow get' tells which")
 
 
 def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) -> None:
     """Print `key` (None: all keys) and then each change, for `seconds` or, if 0, forever."""
 
     async def follow(store: Connection) -> None:
-        async for name, value in store.watch(key):
+        watcher = store.watch(key)
+        while True:
+            try:
+                name, value = await anext(watcher)
+            except raftnow.Unavailable as error:
+                progress(str(error))
+                await await_quorum(store)
+                progress("the values are up to date again")
+                continue
             change = {"key": name, "value": value}
             echo(json.dumps(change, default=to_json) if as_json else value_text(value), sys.stdout)
+
+    async def await_quorum(store: Connection) -> None:
+        while True:
+            with contextlib.suppress(raftnow.Unavailable):
+                return await store.get(key or "0")
 
     async def follow_for_a_time(store: Connection) -> None:
         tasks = map(asyncio.create_task, (follow(store), store.sleep(seconds or math.inf)))

@@ -1,0 +1,68 @@
+"""Notices when the store that a viewer shows has fallen behind the cluster's.
+
+A node that answers proves nothing: it may be in a minority, or the leader may not hear it. The
+newest known store is current as of a time only if it has everything that was committed by then. A
+leader tells that in each AppendEntries, and steps down if it loses its quorum. While no leader is
+in range, a linearizable read through another node tells it.
+"""
+
+from raftnow.firmware.admin import MEMBERS
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import DONE, Reading
+from raftnow.host_ui.model.model import Model
+from raftnow.raft.message import LINEARIZABLE
+
+BEHIND_MS = 5000
+ASK_MS = 1000  # between two reads while no leader is in range
+WARNING = "the values may be out of date: no quorum has confirmed them for over %d s" % (
+    BEHIND_MS // 1000
+)
+
+
+class Freshness:
+    """Tracks how old the newest store of a live Model may be. Call `tick` regularly.
+
+    Attributes:
+        is_behind: True if that store may lack a write that was committed BEHIND_MS ago.
+    """
+
+    def __init__(self) -> None:
+        self.is_behind = False
+        self._current_ms: int | None = None  # the store has all that was committed by this time
+        self._goal: tuple[int, int] | None = None  # (a time, the commit index at that time)
+        self._reading: Reading | None = None
+
+    def tick(self, link: Link, model: Model, now_ms: int) -> None:
+        """Compare the newest store of `model` with what is committed, and update `is_behind`."""
+        newest = model.reference()
+        if newest is None:
+            self.is_behind, self._current_ms = False, None  # no value is shown
+            return
+        if self._current_ms is None:
+            self._current_ms = now_ms
+        self._goal = self._goal or self._newest_commit(model)
+        if self._goal and newest[0] >= self._goal[1]:
+            self._current_ms, self._goal = max(self._current_ms, self._goal[0]), None
+        if model.leader() is None:
+            self._ask(link, model, now_ms)
+        self.is_behind = now_ms - self._current_ms >= BEHIND_MS
+
+    def _newest_commit(self, model: Model) -> tuple[int, int] | None:
+        known = []
+        if model.beat_ms is not None and model.commit_index is not None:
+            known.append((model.beat_ms, model.commit_index))
+        if self._reading is not None and self._reading.state == DONE:
+            known.append((self._reading.started_ms, self._reading.applied_index))
+        return max(known, default=None)
+
+    def _ask(self, link: Link, model: Model, now_ms: int) -> None:
+        """Start a linearizable read if one is due, through the node that has applied the most."""
+        nodes = [node for node in model.nodes.values() if not node.silent]
+        if not nodes or self._reading is not None and now_ms < self._reading.started_ms + ASK_MS:
+            return
+        failed = 0
+        if self._reading is not None and self._reading.state != DONE:
+            link.client.cancel(self._reading, now_ms)
+            failed = self._reading.node
+        node = max(nodes, key=lambda node: (node.node_id != failed, node.applied_index or 0))
+        self._reading = link.client.read(node.node_id, link.now_ms(), LINEARIZABLE, MEMBERS)

@@ -1,0 +1,139 @@
+"""Whatever follows the store on a host notices when it has fallen behind, in simulated time."""
+
+import asyncio
+
+import pytest
+from typer.testing import CliRunner
+
+import raftnow
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui import terminal
+from raftnow.host_ui.watch import Watch
+from raftnow.host_ui.web_ui.presenter import Presenter
+from raftnow.tools.cli import main as cli
+from raftnow.tools.sim.world import OUTSIDER, mac_of
+from tests.demo_cluster import DemoCluster
+
+HOST = 0
+
+
+def apart(ones, others):
+    return [link for one in ones for other in others for link in ((one, other), (other, one))]
+
+
+# {situation: the (from, to) links that are cut}. Node 1 leads, and commits with node 2.
+BEHIND = {
+    "minority": apart((HOST, 3), (1, 2)),
+    "unheard node": apart((HOST,), (1, 2)) + [(3, 1), (3, 2)],
+    "unheard host": [(HOST, 1), (HOST, 2), (HOST, 3)],
+    "no node": apart((HOST,), (1, 2, 3)),
+}
+CURRENT = {
+    "healthy": [],
+    "far leader": apart((HOST,), (1,)),
+    "far leader and a deaf node": apart((HOST,), (1,)) + [(1, 3), (2, 3)],
+}
+LINKS = BEHIND | CURRENT
+
+
+@pytest.fixture
+def demo():
+    with DemoCluster(nodes=3, relay=False) as one:
+        # The demo's own collector receives every frame, whatever the links.
+        world, receive = one.world, one.world.on_transmit
+        one.cuts = []
+        world.on_transmit = lambda node, frame: (node.id, HOST) in one.cuts or receive(node, frame)
+        yield one
+
+
+def cut(demo, situation):
+    """Cut the links of `situation`, and then set key 0 to 1."""
+    demo.cuts = LINKS[situation]
+    for link in demo.cuts:
+        demo.world.air.cut(*(mac_of(end) if end else OUTSIDER for end in link))
+    replica = demo.nodes[1].driver.replica
+    demo.world.touch(1, lambda _: replica.propose(set_command(0, 1), lambda *_: None))
+
+
+def heal(demo):
+    demo.cuts = []
+    demo.world.air.heal()
+
+
+def after(demo, seconds, action):
+    demo.world.at(demo.world.now_us + 1_000_000 * seconds, lambda _: action(), None)
+
+
+@pytest.mark.parametrize("situation", LINKS)
+def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
+    async def script():
+        async with raftnow.connect(demo.cluster.path, timeout_s=5) as cluster:
+            watcher = cluster.watch(0)
+            assert await anext(watcher) == ("0", 0)
+            cut(demo, situation)
+            seen = []
+
+            async def follow():
+                async for _, value in watcher:
+                    seen.append(value)
+
+            following = asyncio.create_task(follow())
+            await cluster.sleep(5.1 if situation in BEHIND else 8)
+            if situation in CURRENT:
+                assert seen == [1] and not following.done()
+                return
+            assert following.done() and isinstance(following.exception(), raftnow.Unavailable)
+            heal(demo)
+            assert seen == [1] or await anext(watcher) == ("0", 1), "the watcher can continue"
+
+    asyncio.run(script())
+
+
+def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
+    async def script():
+        async with raftnow.connect(demo.cluster.path, timeout_s=5) as cluster:
+            watcher = cluster.watch(0)
+            await anext(watcher)
+            cut(demo, "healthy")
+            demo.sleep(8)
+            assert await anext(watcher) == ("0", 1)
+
+    asyncio.run(script())
+
+
+def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
+    after(demo, 1, lambda: cut(demo, "minority"))
+    after(demo, 12, lambda: heal(demo))
+    words = "watch", "0", "--seconds", "16", "--cluster", str(demo.cluster.path)
+    done = CliRunner().invoke(cli.app, words)
+    assert (done.exit_code, done.stdout) == (0, "0\n1\n")
+    behind, current = done.stderr.splitlines()
+    assert "may be out of date" in behind and "up to date again" in current
+
+
+@pytest.mark.parametrize("situation", ["minority", "unheard node", "far leader"])
+def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
+    cut(demo, situation)
+    words = "get", "0", "--stale", "--cluster", str(demo.cluster.path)
+    done = CliRunner().invoke(cli.app, words)
+    assert done.exit_code == 0 and ("may be out of date" in done.stderr) == (situation in BEHIND)
+
+
+@pytest.mark.parametrize("situation", LINKS)
+def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situation):
+    with Watch(demo.cluster) as watching:
+        presenter, events = Presenter(watching.link, watching.live), []
+
+        def warnings_after(seconds):
+            for _ in range(round(seconds / 0.05)):
+                events.extend(event.text for event in watching.poll())
+                demo.sleep(0.05)
+            texts = presenter.view_state()["error"], terminal._state(watching.live, watching.link)
+            return ["may be out of date" in text for text in texts]
+
+        assert warnings_after(2) == [False, False]
+        cut(demo, situation)
+        assert warnings_after(5.1 if situation in BEHIND else 8) == [situation in BEHIND] * 2
+        assert sum("may be out of date" in text for text in events) == (situation in BEHIND)
+        heal(demo)
+        assert warnings_after(4) == [False, False]
