@@ -97,12 +97,13 @@ def read(link):
 
 
 def _read_store(link: Link) -> tuple[int, KeyValueStore]:
+    why = ""
     for _ in range(READS):
         reading = link.read(link.wait_leader(READ_S), READ_S)
         if reading.values is not None:
             return reading.applied_index, store_of(reading.mirror.snapshot())
-    text = "the store could not be read: %s"
-    raise BoardError(text % reading.reason)
+        why = reading.reason
+    raise BoardError("the store could not be read: %s" % why)
 
 
 def _durable_values(store: KeyValueStore) -> dict:
