@@ -117,8 +117,8 @@ class _ObservedBroker(MemoryBroker):
             return
         if kind == _SUBSCRIBE and stream is self.connection:
             self._subscriptions += 1
-            # The first resync of a connection does not wait for the timer.
-            self._world.note("broker_resync", self._subscriptions > 2)
+            # One is for commands, and each resync has two. Only the third waits for the timer.
+            self._world.note("broker_resync", self._subscriptions > 1 + 2 * 2)
         super().handle_packet(stream, kind, body)
 
 

@@ -9,21 +9,19 @@ import importlib
 import json
 import tempfile
 
-from raftnow.firmware.store.kvstore import set_command
-from tests.portable.test_gateway import GatewayTestbed
+from raftnow.firmware.gateway.gateway import COMPONENTS
+from tests.portable.test_gateway_entities import Home
 
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
 
 def found():
     """Return {topic: discovery message} for all entity kinds, including keys that need escapes."""
-    testbed = GatewayTestbed()
+    home = Home({component: {"component": component} for component in COMPONENTS})
     for key, value in VALUES.items():
-        testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
-    testbed.run(5000)
-    return {
-        topic: text for topic, text in testbed.broker.kept.items() if topic.startswith("homeas")
-    }
+        home.set(key, value)
+    home.run(2000)
+    return {topic: text for topic, text in home.broker.kept.items() if topic.startswith("homeas")}
 
 
 async def main():
@@ -41,7 +39,7 @@ async def main():
             message = json.loads(text)
             taken = module.DISCOVERY_SCHEMA(message)  # raises if invalid; drops unknown fields
             assert message.keys() <= taken.keys(), (topic, message.keys() - taken.keys())
-        assert components == {"binary_sensor", "button", "number", "sensor", "switch", "text"}
+        assert components == set(COMPONENTS)
         await home.async_stop(force=True)
     print("Home Assistant accepts all discovery messages")
 

@@ -11,7 +11,7 @@ from tests.marks import slow_except
 pytestmark = pytest.mark.needs("micropython")
 
 MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py"))
-SLOW = {"test_epochs", "test_gateway", "test_gateway_faults", "test_peers"}
+SLOW = {"test_epochs", "test_gateway", "test_gateway_entities", "test_gateway_faults", "test_peers"}
 
 
 @pytest.fixture(scope="module")

@@ -24,7 +24,7 @@ SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
 SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
 SLOW |= {"peers", "snapshot"}
 # These need files or sockets, which are missing there.
-FILES = {"gateway", "gateway_faults", "crashes"}
+FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
 # These need floats, for which the emulator lacks the chip's ROM functions.
 FLOATS = {"cluster_arguments"}
 

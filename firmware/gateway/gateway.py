@@ -36,6 +36,9 @@ FAILED = const(5)  # an unexpected error
 CONNECTING = const(6)  # no gateway is active yet
 SCAN_ABORTED = const(7)  # the scan for the router was aborted, because the quorum needs this node
 
+# The Home Assistant components (entity types) that can show a key.
+COMPONENTS = ("binary_sensor", "button", "light", "number", "sensor", "switch", "text")
+
 _STATUS = "<BBI"
 # Appointment numbers wrap here, so that an appointment fits in 30 bits.
 _APPOINTMENTS = const(1 << 22)
@@ -46,7 +49,7 @@ _SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
 _MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
 _JOIN_MS = const(10_000)  # time allowed for a new gateway's first report
 _BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
-_CUT_OFF_MS = const(1500)  # resign after this long without a leader: another node may be appointed
+_CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
 _ROUTER_MS = const(5000)
 _MOVE_MS = const(10_000)
 _CONNECT_MS = const(3000)
@@ -62,7 +65,8 @@ class GatewaySettings:
         wifi, wifi_password: The SSID and password of the router's network.
         broker, port: The broker's IP address and port.
         user, password: The credentials for the broker.
-        entities: {key: {option: value}}, with Home Assistant's options and `component`.
+        entities: {key, or prefix followed by "*": {option: value}}, with Home Assistant's options,
+            `component` and `exclude`.
 
     Raises:
         ConfigError: A setting is missing, invalid or unknown.
@@ -85,8 +89,7 @@ class GatewaySettings:
             raise ConfigError("port 8883 needs TLS, for which boards lack the memory: use 1883")
         self.user = pop_string(values, "user", 1, 64, "")
         self.password = pop_string(values, "password", 1, 64, "")
-        self.entities = {}
-        entities = values.pop("entities", {})
+        self.entities = entities = values.pop("entities", {})
         for name in entities if isinstance(entities, dict) else [entities]:
             if name is entities or not isinstance(entities[name], dict):
                 raise ConfigError("entities needs a table for each key: [gateway.entities.lamp]")
@@ -94,11 +97,9 @@ class GatewaySettings:
                 encode_key(name)
             except ValueError as error:
                 raise ConfigError("entities: %s" % error)
-            component = entities[name].get("component", "sensor")  # it becomes part of a topic
-            if not isinstance(component, str) or not component.replace("_", "").isalpha():
-                text = "entities: component must be a name like switch or binary_sensor, not %r"
-                raise ConfigError(text % (component,))
-            self.entities[str(name)] = entities[name]
+            if entities[name].get("component", "sensor") not in COMPONENTS:
+                text = "entities: the component of %r must be one of %s"
+                raise ConfigError(text % (name, ", ".join(COMPONENTS)))
         for name in values:
             raise ConfigError("unknown setting %r of gateway" % name)
 
@@ -157,7 +158,7 @@ class Gateway:
         self._since_ms = None  # when it became active
         self._own_report = None  # its report to the leader: kind | number << 8
         self._report_due_ms = 0  # when to resend that report
-        self._leader_seen_ms = 0  # when a leader was last known
+        self._current_ms = 0  # when its store was last known to be current
         # State while this node is the leader.
         self._appointee = None  # id of the appointed node; None if we are not the leader
         self._appointed_ms = 0
@@ -175,8 +176,8 @@ class Gateway:
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + _POLL_MS
-        if raft.leader != codes.NOBODY:
-            self._leader_seen_ms = now_ms
+        if self._replica.is_current():
+            self._current_ms = now_ms
         if raft.role != codes.LEADER:
             self._appointee = None
         elif raft.is_current():
@@ -256,10 +257,9 @@ class Gateway:
     # The appointee's side.
 
     def is_appointed(self):
-        """Return True if this node is the appointed gateway, as far as it knows."""
-        raft = self._replica.raft
-        is_led = self._replica.now_ms() - self._leader_seen_ms < _CUT_OFF_MS
-        return is_led and self._appointment() & 0xFF == raft.id
+        """Return True if this node is the appointed gateway, and has not been left behind."""
+        is_recent = self._replica.now_ms() - self._current_ms < _CUT_OFF_MS
+        return is_recent and self._appointment() & 0xFF == self._replica.raft.id
 
     def _send_report(self, raft, now_ms):
         report = self._own_report
@@ -312,6 +312,7 @@ class Gateway:
             return
         try:
             yield from self._join()
+            yield from self._wait(self.is_appointed, _CONNECT_MS)  # the scan has left us behind
             while self.is_appointed():
                 yield from self._catch_up()
                 yield from self._run_connection()

@@ -12,7 +12,7 @@ from struct import pack
 from raftnow.raft.message import const
 
 _READ = const(512)
-_BATCH_BYTES = const(1400)  # bytes per batch
+_BATCH_BYTES = const(1400)  # a batch ends once it has this many bytes
 _PACKET_MAX = const(1024)  # bytes; a longer packet from the broker ends the connection
 _LENGTH_SIZE_MAX = const(4)  # bytes of a variable-length integer (MQTT 5, 1.5.5)
 RECEIVE_MAXIMUM = const(8)  # most unacknowledged messages that the broker may send
@@ -28,9 +28,11 @@ _CONNACK = const(0x20)
 _PUBLISH = const(0x30)
 _PUBACK = const(0x40)
 _SUBSCRIBE = const(0x82)
+_SUBACK = const(0x90)
 _PINGREQ = const(0xC0)
 _PINGRESP = const(0xD0)
 _DISCONNECT = const(0xE0)
+_FAILURE = const(0x80)  # the lowest reason code that is an error
 
 # Subscription options. Both set No Local, which excludes our own messages.
 STATE_OPTIONS = const(0x04)  # QoS 0, with retained messages
@@ -38,7 +40,7 @@ COMMAND_OPTIONS = const(0x25)  # QoS 1, without retained messages
 
 
 class BrokerRejected(Exception):
-    """The broker rejected or closed the connection. The argument is the MQTT reason code."""
+    """The broker rejected us or closed the connection. The argument is the MQTT reason code."""
 
 
 class Stream:
@@ -97,6 +99,9 @@ class MqttClient:
             `gone_s`.
         gone_s: The will delay and the session expiry interval, in seconds.
         now_ms: The current time.
+
+    Attributes:
+        has_session: The broker has kept the session, and so the messages that were queued in it.
     """
 
     def __init__(self, stream, name, user, will, gone_s, now_ms):
@@ -109,7 +114,8 @@ class MqttClient:
         self._waits_since_ms = now_ms  # when `_unanswered` was last 0
         self._pinged_ms = now_ms
         self._received_ms = now_ms
-        self._needs_ping = False  # a packet was queued after the last ping
+        self._batch_size = 0  # bytes queued after the last ping
+        self.has_session = False
         # The will is retained, and delayed so that another node can connect first.
         flags = 0x24 | (0xC0 if user[0] else 0)
         body = _text("MQTT") + pack(">BBH", 5, flags, _KEEP_ALIVE_S)
@@ -128,7 +134,7 @@ class MqttClient:
         head.append(size)
         self._out.append(bytes(head) + body)
         self._out_size += len(self._out[-1])
-        self._needs_ping = kind != _PINGREQ and kind != _CONNECT
+        self._batch_size = 0 if kind in (_PINGREQ, _CONNECT) else self._batch_size + len(body)
 
     def publish(self, topic, text, retain=True):
         """Queue `text` for publication to `topic`. `retain` sets the retain flag."""
@@ -140,6 +146,7 @@ class MqttClient:
         for topic in options:
             body += _text(topic) + bytes([options[topic]])
         self._enqueue(_SUBSCRIBE, body)
+        self._batch_size += _BATCH_BYTES  # nothing follows until the broker has accepted it
 
     def acknowledge(self, number):
         """Acknowledge the message with packet id `number`, so that it is not redelivered."""
@@ -147,11 +154,11 @@ class MqttClient:
 
     def has_space(self):
         """Return True if the broker has received the last batch, and the next is not full."""
-        return self._is_connected and not self._unanswered and self._out_size < _BATCH_BYTES
+        return self._is_connected and not self._unanswered and self._batch_size < _BATCH_BYTES
 
     def is_flushed(self) -> bool:
         """Return True if the broker has processed every packet so far."""
-        return not self._unanswered and not self._needs_ping
+        return not self._unanswered and not self._batch_size
 
     def poll(self, now_ms, can_receive=True):
         """Send queued packets, and receive at most one message.
@@ -195,7 +202,8 @@ class MqttClient:
         if self._unanswered:
             if idle_ms < _KEEP_ALIVE_MS:
                 return
-        elif self._needs_ping or idle_ms >= _IDLE_MS:
+        # A batch that is still growing stays open, or each message would take a round trip.
+        elif self._batch_size >= (_BATCH_BYTES if self._out else 1) or idle_ms >= _IDLE_MS:
             self._waits_since_ms = now_ms
         else:
             return
@@ -217,8 +225,12 @@ class MqttClient:
             reason = body[kind == _CONNACK] if body else 0
             if reason or kind == _DISCONNECT:
                 raise BrokerRejected(reason)
-            self._is_connected = True
+            self._is_connected, self.has_session = True, body[0] == 1
             self._unanswered = 0
+        elif kind == _SUBACK:
+            reason = max(body[sum(_length(body, 2)) :])  # each filter has one, after the properties
+            if reason >= _FAILURE:
+                raise BrokerRejected(reason)
         elif kind == _PINGRESP and self._unanswered:
             self._unanswered -= 1
         elif kind & 0xF0 == _PUBLISH:

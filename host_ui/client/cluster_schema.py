@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple, TypeVar
 
 from raftnow.firmware.config import ConfigError, parse_secret
+from raftnow.firmware.gateway.gateway import COMPONENTS
 from raftnow.raft.settings import Settings
 
 
@@ -80,7 +81,7 @@ GATEWAY = Section(
         "port": (int, "The broker's TCP port. TLS is not supported."),
         "user": (str, "The user name for the broker, if it needs one."),
         "password": (str, "That user's password."),
-        "entities": (dict, "Home Assistant's options for each key: `[gateway.entities.lamp]`."),
+        "entities": (dict, 'The options of a key, or of a prefix: `[gateway.entities."temp/*"]`.'),
     },
 )
 BOARD = Section(
@@ -107,6 +108,8 @@ _TYPE_NAMES = {
     list: "a list, like [1, 2, 3]",
     dict: "a table: a [section] header, followed by its settings",
 }
+# With other values for these options of an entity, commands could be lost without a result.
+_GATEWAY_OPTIONS = ("command_topic", "qos")
 # The firmware's errors start with a config.json name. These names differ in cluster.toml.
 _NAMES_IN_FILE = {
     "cluster": "name",
@@ -164,9 +167,18 @@ def _check_type(what: str, value: object, expected: type[_T]) -> _T:
 
 
 def _check_options(key: str, options: object) -> None:
-    """Check that an entity's options can be sent to Home Assistant: JSON lacks some TOML types."""
+    """Check that an entry of `entities` has an effect, and can be sent as JSON."""
     what = "%r in [gateway.entities]" % key
-    for name, value in _check_type(what, options, dict).items():
+    options = _check_type(what, options, dict)
+    if "*" in key[:-1]:
+        raise ConfigError('%s: write * only at the end, as in "temp/*"' % what)
+    is_excluded = _check_type("'exclude' of " + what, options.get("exclude", False), bool)
+    if options and not (is_excluded or "component" in options or key.endswith("*")):
+        text = "%s needs a component, so that its entity can exist before the key does: one of %s"
+        raise ConfigError(text % (what, ", ".join(COMPONENTS)))
+    for name, value in options.items():
+        if name in _GATEWAY_OPTIONS:
+            raise ConfigError("%r of %s is set by the gateway: remove it" % (name, what))
         try:
             json.dumps(value, allow_nan=False)
         except (TypeError, ValueError):

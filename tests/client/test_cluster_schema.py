@@ -119,6 +119,11 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
         (("gateway", "led"), 2, "write 'led' under [settings]"),
         (("port",), 0, ": port must be an integer from 1 to 65535"),
         (("settings", "zzz"), 1, "remove it, or use one of"),
+        (("gateway", "entities", "door"), {"component": "lock"}, "one of binary_sensor, button"),
+        (("gateway", "entities", "goal"), {"min": 5}, "needs a component"),
+        (("gateway", "entities", "*/temp"), {"exclude": True}, "write * only at the end"),
+        (("gateway", "entities", "job*"), {"exclude": "no"}, "must be true or false"),
+        (("gateway", "entities", "lamp", "qos"), 0, "is set by the gateway"),
     ],
 )
 def test_error_says_what_to_do(load, path, value, advice):

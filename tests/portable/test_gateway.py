@@ -4,7 +4,7 @@ import json
 
 from raftnow.firmware import metadata
 from raftnow.firmware.config_values import ConfigError
-from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_of, level
+from raftnow.firmware.gateway.entities import identifier, key_of, level
 from raftnow.firmware.gateway.gateway import (
     ACTIVE,
     NO_ROUTER,
@@ -13,20 +13,11 @@ from raftnow.firmware.gateway.gateway import (
     read_status,
 )
 from raftnow.firmware.gateway.mqtt import MqttClient
-from raftnow.firmware.replica import Replica
-from raftnow.firmware.store.encoding import LEASE_SIZE, OWNER_OF, RESERVED
-from raftnow.firmware.store.kvstore import (
-    AS_EPHEMERAL,
-    AS_OWNER,
-    KeyValueStore,
-    delete_command,
-    set_command,
-    with_header,
-)
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.text import parse_text
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
-from tests.portable.network import Dice, holding, raises
+from tests.portable.network import holding, raises
 from tests.portable.testbed import Testbed
 
 ENTITIES = {"lamp": {"component": "switch"}, "bell": {"component": "button"}}
@@ -96,6 +87,20 @@ class GatewayTestbed(Testbed):
 
     def retained(self, topic):
         return self.broker.kept.get("raftnow/demo/" + topic)
+
+    def results(self) -> list:
+        """Return what the gateways have reported about commands, oldest first."""
+        return [text for topic, text in self.broker.said if topic == "raftnow/demo/result"]
+
+    def write_until_published(self, key, text: str, ms: int) -> None:
+        """Request a write. Repeat it only if a gateway reports that the broker may have lost it."""
+        topic, lost = "store/%s" % key, "no gateway was connected: commands may be lost"
+        self.broker.said.clear()
+        self.request_write(key, text)
+        self.until(lambda: self.retained(topic) == text or lost in self.results(), ms)
+        if self.retained(topic) != text:
+            self.request_write(key, text)
+            self.until(lambda: self.retained(topic) == text, 1000)
 
     def request_write(self, key, text):
         self.broker.want("raftnow/demo/store/%s/set" % key, text)
@@ -247,6 +252,22 @@ def test_partitioned_gateway_disconnects_and_stays_inactive():
     assert testbed.broker.connection is connection
 
 
+def test_gateway_that_hears_but_is_not_heard_resigns():
+    """It has missed an entry and cannot ask for it, so it never learns of its successor."""
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    testbed.isolate(first)
+    testbed.write(7)
+    testbed.run(100)
+    testbed.cut = {(first, other) for other in testbed.nodes}
+    testbed.until(lambda: not testbed.routers[first].is_connected(), 6000)
+    assert testbed[first].driver.state_machine.get(0) is None
+    testbed.until(lambda: testbed.retained("store/0") == "7")
+    connection = testbed.broker.connection
+    testbed.run(5000)
+    assert testbed.broker.connection is connection
+
+
 def test_stalled_gateway_is_replaced():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
@@ -315,8 +336,7 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
         testbed.run((2000, 7000, 30_000, 60_000, 180_000)[wanted % 5])
         testbed.broker.rejection = 0
         testbed.broker.has_router = True
-        testbed.request_write(1, str(wanted))
-        testbed.until(lambda: testbed.retained("store/1") == str(wanted), 30_000)  # noqa: B023
+        testbed.write_until_published(1, str(wanted), 30_000)
         assert testbed.leader().raft.term == term
         testbed.run(5000)
 
@@ -357,62 +377,12 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
     )
 
 
-def test_broker_ends_with_the_store_after_random_changes_bursts_and_snapshots():
-    """Each key has its value under one topic and one entity. Only an ephemeral key leaves one."""
-    testbed, dice = GatewayTestbed(), Dice(1)
-    store, broker = KeyValueStore(), MemoryBroker(lambda: testbed.now_ms)
-    replica = Replica(testbed.leader().raft, store, broker.clock, lambda: None)
-    stream = MemoryRouter(broker, broker.clock).connect("", 0)
-    connection = BrokerConnection(replica, GatewaySettings(SETTINGS, "demo"), stream, None)
-
-    def poll(times):
-        for _ in range(times):
-            testbed.now_ms += 100
-            connection.poll(testbed.now_ms)
-
-    keys, lease, was_ephemeral = ["k%d" % n for n in range(60)], bytes(LEASE_SIZE), set()
-    for _ in range(12):
-        for _ in range(dice.choice((5, 50, 200))):
-            key, value = dice.choice(keys), dice.choice((None, None, 1, 2, 0.5, True, "on air"))
-            header = AS_EPHEMERAL if key < "k2" and dice.below(2) else AS_OWNER
-            command = delete_command(key) if value is None else set_command(key, value)
-            assert store.apply(with_header(header, lease, command)) == COMMITTED
-            if header == AS_EPHEMERAL:
-                was_ephemeral.add(key)
-            if dice.below(300) == 0:
-                store.restore(store.records(b"k3", RESERVED, 1000)[0])
-            poll(dice.below(3) // 2)
-        poll(1000)
-        broker.said.clear()
-        for key in keys:
-            value, leases = store.get(key), store.leases()
-            parts = [part for part in ("store", "ephemeral") if _topic(part, key) in broker.kept]
-            entities = [
-                kind for kind in ("number", "switch", "text") if _config(kind, key) in broker.kept
-            ]
-            if value is None:
-                assert not parts and (not entities or key in was_ephemeral), key
-                continue
-            assert parts == ["ephemeral" if OWNER_OF + key.encode() in leases else "store"], key
-            assert repr(parse_text(broker.kept[_topic(parts[0], key)], value)) == repr(value), key
-            assert entities == [{bool: "switch", str: "text"}.get(type(value), "number")], key
-            config = json.loads(broker.kept[_config(entities[0], key)])
-            assert config["state_topic"] == _topic(parts[0], key), key
-
-
-def _topic(part, key):
-    return "raftnow/demo/%s/%s" % (part, key)
-
-
-def _config(component, key):
-    return "homeassistant/%s/raftnow_demo/store_%s/config" % (component, key)
-
-
 def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
     testbed.request_write(2, "0")
     testbed.until(lambda: testbed.retained("store/2") == "0")
     testbed.broker.kept["raftnow/demo/store/old"] = "3"
+    testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
     testbed.broker.kept["raftnow/demo/store/2"] = "on"
     testbed.broker.kept["raftnow/demo/node/9"] = "{}"
     testbed.broker.said.clear()
@@ -421,6 +391,7 @@ def test_stale_retained_topics_are_cleared():
         lambda: testbed.retained("store/old") is None and testbed.retained("node/9") is None
     )
     testbed.until(lambda: testbed.retained("store/2") == "0")
+    testbed.until(lambda: testbed.retained("entity/number/old") is None)
     cleared = [topic for topic, text in testbed.broker.said if not text]
     assert "homeassistant/number/raftnow_demo/store_old/config" in cleared
     assert "homeassistant/switch/raftnow_demo/store_2/config" in cleared, "it is a number now"
@@ -489,12 +460,11 @@ def test_everything_is_republished_when_home_assistant_starts():
 
 def test_invalid_writes_are_rejected_without_effect():
     testbed = GatewayTestbed()
-    answers = []
+    testbed.broker.said.clear()
     for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
         testbed.request_write(key, text)
-    testbed.until(lambda: len([1 for topic, _ in testbed.broker.said if "result" in topic]) >= 6)
-    answers = [text for topic, text in testbed.broker.said if topic == "raftnow/demo/result"]
-    assert "1 to warm: must be a number" in answers[1]
+    testbed.until(lambda: len(testbed.results()) == 5)
+    assert "1 to warm: must be a number" in testbed.results()[1]
     assert not testbed[testbed.gateway_id()].driver.state_machine.get(1)
 
 
@@ -531,8 +501,6 @@ def test_key_that_changes_its_type_changes_its_entity():
         ("k", 21.0, "number", "step", 0.01),
         ("k", True, "switch", "qos", 1),
         ("k", "on", "text", "max", 128),
-        ("lamp", 1, "switch", "payload_on", "1"),
-        ("lamp", True, "switch", "payload_on", None),
     ):
         testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
         testbed.run(500)
@@ -568,7 +536,9 @@ def test_invalid_gateway_settings_are_rejected():
         values = dict(good)
         values[name] = wrong[name]
         raises(ConfigError, GatewaySettings, values, "demo")
-    raises(ConfigError, GatewaySettings, good | {"entities": {"lamp": {"component": "#"}}}, "demo")
+    for component in ("#", "lock", []):
+        entities = {"lamp": {"component": component}}
+        raises(ConfigError, GatewaySettings, good | {"entities": entities}, "demo")
 
 
 def test_key_created_inside_the_cluster_is_published_and_discovered():

@@ -1,7 +1,7 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
 from raftnow.firmware.gateway.entities import BrokerConnection, identifier, key_of, level
-from raftnow.firmware.gateway.gateway import ACTIVE
+from raftnow.firmware.gateway.gateway import ACTIVE, REJECTED
 from raftnow.firmware.gateway.mqtt import RECEIVE_MAXIMUM
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
@@ -145,8 +145,7 @@ def run_with_random_faults(seed: int) -> int:
             gateway = testbed.gateway_id()
             failovers += 1
     testbed.cut, testbed.drop = set(), None
-    testbed.request_write(1, str(sent + 1))
-    testbed.until(lambda: testbed.retained("store/1") == str(sent + 1), 90_000)
+    testbed.write_until_published(1, str(sent + 1), 90_000)
     testbed.run(3000)
     for values in applied.values():
         assert values == sorted(values), (seed, values)
@@ -370,6 +369,43 @@ def test_3000_retained_values_are_cleared_in_batches():
     testbed.run(3000)
     left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
     assert 2900 < left < 3000 and testbed.broker.disconnects == []
+
+
+# No command disappears without a word.
+
+
+def test_next_gateway_reports_that_the_broker_has_dropped_commands():
+    testbed = GatewayTestbed()
+    testbed.broker.said.clear()
+    testbed.broker.disconnect(0x8B)
+    testbed.until(lambda: testbed.broker.connection)
+    testbed.run(500)
+    assert testbed.results() == [], "the session has survived"
+    testbed.broker.reason = 0x88  # server unavailable
+    testbed.broker.disconnect(0x8B)
+    testbed.request_write("lamp", "ON")
+    testbed.run(11_000)
+    testbed.broker.reason = 0
+    testbed.until(testbed.results)
+    assert "may be lost" in testbed.results()[0] and "lamp" not in testbed.leader().values
+
+
+def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
+    testbed = GatewayTestbed()
+    testbed.broker.subscription_reason = 0x87  # not authorized
+    testbed.broker.disconnect(0x8B)
+    testbed.until(lambda: testbed.status()[2:] == (REJECTED, 0x87), 5000)
+    testbed.broker.said.clear()
+    testbed.run(5000)
+    assert (BASE + "online", "online") not in testbed.broker.said
+
+
+def test_result_fits_into_the_state_of_a_sensor():
+    testbed = GatewayTestbed()
+    testbed.request_write("raw", "hex:" + "ff" * 128)
+    testbed.request_write("raw", "warm")
+    testbed.until(lambda: "must be bytes" in "".join(testbed.results()))
+    assert len(testbed.results()[-1]) <= 255
 
 
 # The MQTT protocol.

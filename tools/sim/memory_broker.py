@@ -10,6 +10,7 @@ _SCAN_MS = 120  # on each channel
 _JOIN_MS = 700
 _MALFORMED = 0x81
 _KEEP_ALIVE_TIMEOUT = 0x8D
+_SESSION_EXPIRY_AT = 12  # its offset in our client's CONNECT
 
 
 def is_legal_topic(topic: str) -> bool:
@@ -20,6 +21,14 @@ def is_legal_topic(topic: str) -> bool:
         if code & 0xFFFF >= 0xFFFE or chr(code) in "+#":
             return False
     return True
+
+
+def _matches(topic_filter: str, topic: str) -> bool:
+    """Return True if `topic` matches a filter whose only wildcard is "+"."""
+    wanted, levels = topic_filter.split("/"), topic.split("/")
+    return len(wanted) == len(levels) and all(
+        [wanted[at] in ("+", level) for at, level in enumerate(levels)]
+    )
 
 
 class MemoryRouter:
@@ -86,6 +95,7 @@ class MemoryBroker:
         kept: The retained messages, {topic: payload}.
         reason: The CONNACK reason code; 0 accepts connections.
         rejection: The reason for which the router rejects stations; 0 accepts them.
+        subscription_reason: The SUBACK reason code; 0 accepts subscriptions.
     """
 
     def __init__(self, clock):
@@ -95,12 +105,14 @@ class MemoryBroker:
         self.channel = 1
         self.rejection = 0
         self.reason = 0
+        self.subscription_reason = 0
         self.kept = {}
         self.said = []  # published (topic, payload), in order
         self.most_at_once = 0  # the most bytes that a node has sent without a following ping
         self.connection = None
         self._unacked = []  # unacknowledged (packet id, topic, payload)
         self._number = 0
+        self._expires_ms = -1  # the session ends then, unless the client is connected
 
     def _connection(self) -> "_Stream":
         assert self.connection is not None, "no gateway is connected"
@@ -127,6 +139,11 @@ class MemoryBroker:
     def disconnect(self, reason: int) -> None:
         self.disconnects.append(reason)
         self._connection().send_packet(0xE0, bytes([reason]))
+        self.drop_connection()
+
+    def drop_connection(self) -> None:
+        """End the connection. Its session remains until it expires."""
+        self._expires_ms = self.clock() + 1000 * self._connection().session_expiry_s
         self.connection = None
 
     def check_keep_alive(self, stream: "_Stream") -> None:
@@ -138,10 +155,13 @@ class MemoryBroker:
         if self.reason:
             stream.send_packet(0x20, bytes([0, self.reason, 0]))
             return
+        has_session = self.connection is not None or self.clock() < self._expires_ms
         if self.connection is not None:
             self.connection.send_packet(0xE0, bytes([_TAKEN_OVER]))
+        if not has_session:
+            self._unacked = []
         self.connection = stream
-        stream.send_packet(0x20, b"\0\0\0")
+        stream.send_packet(0x20, bytes([has_session, 0, 0]))
         for message in self._unacked:
             stream.deliver(2, *message)
 
@@ -149,6 +169,7 @@ class MemoryBroker:
         stream.sent_ms = self.clock()
         if kind == 0x10:
             stream.keep_alive_s = unpack_from(">H", body, 8)[0]
+            stream.session_expiry_s = unpack_from(">I", body, _SESSION_EXPIRY_AT)[0]
             self.let_in(stream)
         elif stream is not self.connection:
             return
@@ -169,15 +190,27 @@ class MemoryBroker:
             elif kind & 1:
                 self.kept.pop(topic, None)
         elif kind == 0x82:
-            for topic in sorted(self.kept):
-                if topic.startswith("raftnow/") and topic.count("/") == 3:
-                    stream.deliver(0, 0, topic, self.kept[topic])
+            self._subscribe(stream, body)
+
+    def _subscribe(self, stream: "_Stream", body: bytes) -> None:
+        """Answer a SUBSCRIBE without properties, and resend the retained messages that match."""
+        filters, at = {}, 3
+        while at < len(body):
+            end = at + 2 + unpack_from(">H", body, at)[0]
+            filters[str(body[at + 2 : end], "utf-8")] = body[end]
+            at = end + 1
+        stream.send_packet(0x90, body[:3] + bytes([self.subscription_reason] * len(filters)))
+        for topic_filter, options in filters.items():
+            if not self.subscription_reason and not options & 0x20:  # Retain Handling
+                for topic in sorted(self.kept):
+                    if _matches(topic_filter, topic):
+                        stream.deliver(0, 0, topic, self.kept[topic])
 
 
 class _Stream:
     def __init__(self, broker):
         self._broker = broker
-        self.sent_ms = self.keep_alive_s = 0
+        self.sent_ms = self.keep_alive_s = self.session_expiry_s = 0
         self.is_stalled = False  # the broker reads nothing, and the socket's buffer is full
         self._to_node = b""
         self._to_broker = b""
@@ -228,4 +261,4 @@ class _Stream:
 
     def close(self):
         if self._broker.connection is self:
-            self._broker.connection = None
+            self._broker.drop_connection()
