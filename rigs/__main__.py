@@ -246,10 +246,10 @@ def home_assistant(
         float, typer.Option(min=0, help="Leave it running for this many seconds, to look at it.")
     ] = 0,
 ):
-    """Test virtual boards with a real Home Assistant, while nodes lose power.
+    """Test virtual boards with a real Home Assistant.
 
-    This needs the program mosquitto, and the package homeassistant in its own
-    environment. The last line is a JSON object.
+    CONTRIBUTING.md says how to install it and mosquitto. The last line is a
+    JSON object.
     """
     from rigs.virtual import home_assistant as home_assistant_rig
 
