@@ -21,6 +21,7 @@ MINUTES :=
 NAME :=
 ONLY :=
 PORT :=
+PROFILE :=
 RECORD :=
 RUNS :=
 SECONDS :=
@@ -81,13 +82,13 @@ lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VEN
 	@$(BIN)/basedpyright --project pyright-host.json --pythonpath $(BIN)/python
 
 sim: $(VENV)/base.installed ## one simulator run with random faults; SEED=n chooses it
-	@$(RIGS) sim $(SEED:%=--seed %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
+	@$(RIGS) sim $(SEED:%=--seed %) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
 
-fuzz: $(VENV)/base.installed ## RUNS=n simulator runs, until one violates an invariant
-	@$(RIGS) fuzz $(RUNS:%=--runs %) $(SEED:%=--seed %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
+fuzz: $(VENV)/base.installed ## RUNS=n simulator runs, until one violates an invariant; PROFILE=one kind
+	@$(RIGS) fuzz $(RUNS:%=--runs %) $(SEED:%=--seed %) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 shrink: $(VENV)/base.installed ## reduce the failing fuzz run SEED=n to a short scenario
-	@$(RIGS) shrink $(SEED) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
+	@$(RIGS) shrink $(SEED) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 explore: $(VENV)/base.installed ## visit the states that three nodes can reach, up to STATES=n
 	@$(RIGS) explore $(STATES:%=--states %) $(ARGS)

@@ -3,14 +3,17 @@
 The make targets run them through __main__.py: `python -m rigs --help`.
 
 virtual/             virtual boards: the firmware in MicroPython processes, and soak tests on them
+fuzz/                simulator runs with random faults, and the shrinking of a failing one
 mutants/             puts known bugs into the firmware; the tests must detect each
 explore/             visits every state that three cores can reach
 spec/                model-checks spec/*.tla, and validates simulator runs against it
 powercuts.py         cuts the power at every flash operation
-shrink.py            reduces a failing fuzz run to a short scenario
 scenarios.py         finds all scenario files
 bench/, ram/         measure time and airtime in the simulator, and memory on the official image
 docs/                generates tables, screenshots and the website's pages
+memory_broker.py     an in-memory Wi-Fi router and MQTT broker; it runs on MicroPython too
+rng.py               random numbers that are identical on CPython and MicroPython
+workers.py           worker processes for campaigns
 interpreter.py       starts MicroPython's Unix port, through run_micropython.py
 official_images.py   provides the official MicroPython images without micropython.org
 """

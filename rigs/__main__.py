@@ -13,6 +13,10 @@ from raftnow.tools.cli.common import fail, has_screen, progress
 
 group = typer.Typer(add_completion=False, no_args_is_help=True, pretty_exceptions_enable=False)
 
+ProfileName = Annotated[
+    str, typer.Option(help="The kind of run, from rigs/fuzz/profiles.py; empty: the seed chooses.")
+]
+
 
 def report(result: dict) -> NoReturn:
     """Print `result` as one line of JSON, and exit with 0 if it is `ok`, else with 1."""
@@ -31,16 +35,17 @@ def sim(
     only: Annotated[
         str, typer.Option(help="Only these kinds of faults, for example: replays,loss")
     ] = "",
+    profile: ProfileName = "",
 ):
     """Run the simulator once, with random faults and all checkers.
 
     With --only replays --seconds 3600, an attacker replays old frames for an
     hour. The last line is a JSON object.
     """
-    from rigs import app_runs
+    from rigs.fuzz import campaign
 
     try:
-        report(app_runs.run(seed, nodes, seconds, record, only))
+        report(campaign.run(seed, nodes, seconds, record, only, profile))
     except ValueError as error:
         fail(str(error))
 
@@ -49,7 +54,7 @@ def sim(
 def fuzz(
     runs: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 200,
     nodes: Annotated[
-        int, typer.Option(min=0, max=20, help="The number of nodes; 0: 3, 5 or 7.")
+        int, typer.Option(min=0, max=20, help="The number of nodes; 0: the seed chooses.")
     ] = 0,
     seconds: Annotated[
         float, typer.Option(min=1, help="Simulated seconds with faults in each run.")
@@ -57,17 +62,21 @@ def fuzz(
     seed: Annotated[
         int, typer.Option(min=0, help="The seed of the first run; 0: a new one each time.")
     ] = 0,
+    profile: ProfileName = "",
 ):
     """Run the simulator with many seeds, until an invariant is violated.
 
     With 100 runs or more, every kind of event must occur in 30 % of them. The
     last line is a JSON object.
     """
-    from rigs import app_runs
+    from rigs.fuzz import campaign
 
     seed = seed or int(time.time())
     progress("the first seed is %d" % seed)
-    report(app_runs.fuzz(runs, nodes, seconds, seed))
+    try:
+        report(campaign.fuzz(runs, nodes, seconds, seed, profile))
+    except ValueError as error:
+        fail(str(error))
 
 
 @group.command()
@@ -76,13 +85,14 @@ def shrink(
     nodes: Annotated[int, typer.Option(min=0, max=20, help="As in that run.")] = 0,
     seconds: Annotated[float, typer.Option(min=1, help="As in that run.")] = 30,
     limit: Annotated[float, typer.Option(min=1, help="Stop trying after this many seconds.")] = 600,
+    profile: ProfileName = "",
 ):
     """Reduce a failing fuzz run to a short scenario, and print it."""
-    from rigs import shrink as shrinker
+    from rigs.fuzz import shrink as shrinker
 
     try:
-        echo(shrinker.shrink(seed, nodes, seconds, limit, progress))
-    except shrinker.NotShrunk as error:
+        echo(shrinker.shrink(seed, nodes, seconds, limit, progress, profile))
+    except (shrinker.NotShrunk, ValueError) as error:
         fail(str(error))
 
 

@@ -18,8 +18,8 @@ from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot, snapshot_digest
 from raftnow.raft.wire import COMMAND_MAX
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_partly
-from raftnow.tools.sim.rng import Rng
-from raftnow.tools.sim.workers import workers
+from rigs.rng import Rng
+from rigs.workers import workers
 
 # The recorded events: (kind, number, bytes).
 _PROGRAM = 1

@@ -9,7 +9,7 @@ from raftnow.raft.message import COMMAND, NOOP, Message
 class RandomFrames:
     """A generator of frames for the cluster with the hash `cluster`, sealed with `secret`.
 
-    `rng` (a tools.sim.rng.Rng) fills in the unspecified fields.
+    `rng` (a rigs.rng.Rng) fills in the unspecified fields.
 
     Attributes:
         data: Candidate payloads for entries and data fields, such as commands and snapshots.

@@ -21,7 +21,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.wire import FRAME_MAX, Codec
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.network import make_message
 from tests.random_frames import RandomFrames
 

@@ -22,7 +22,8 @@ def built(tmp_path_factory):
         path = folder / name[1:]
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)
-    (folder / "tests").symlink_to(ROOT / "tests")
+    for name in ("tests", "rigs"):
+        (folder / name).symlink_to(ROOT / name)
     (folder / "raftnow" / "tools").symlink_to(ROOT / "tools")
     return folder
 

@@ -28,9 +28,10 @@ FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
 # These need floats, for which the emulator lacks the chip's ROM functions.
 FLOATS = {"cluster_arguments"}
 
-# The modules of the simulator that these tests import.
-STAND_INS = ["__init__.py", "sim/__init__.py", "sim/rng.py"]
-STAND_INS += ["sim/memory_flash.py", "sim/memory_storage.py", "sim/memory_broker.py"]
+# The modules of the simulator and the rigs that these tests import.
+STAND_INS = ["raftnow/tools/__init__.py", "raftnow/tools/sim/__init__.py"]
+STAND_INS += ["raftnow/tools/sim/memory_flash.py", "raftnow/tools/sim/memory_storage.py"]
+STAND_INS += ["rigs/__init__.py", "rigs/rng.py", "rigs/memory_broker.py"]
 
 START = b"""\
 import json, sys, uctypes
@@ -48,7 +49,7 @@ def application():
     """
     paths = (ROOT / "tests" / "portable").glob("*.py")
     tests = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
-    tests |= {"raftnow/tools/" + name: (ROOT / "tools" / name).read_bytes() for name in STAND_INS}
+    tests |= {name: (ROOT / name.removeprefix("raftnow/")).read_bytes() for name in STAND_INS}
     return with_firmware({**tests, "start.py": START})
 
 

@@ -30,7 +30,7 @@ from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VO
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.memory_storage import MemoryStorage
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.testbed import SECRET, Testbed
 from tests.random_frames import RandomFrames
 

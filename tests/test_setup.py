@@ -22,7 +22,7 @@ IMPORTS = {
     "flash": "raftnow.tools.boards.flash",
     "viewer": "raftnow.host_ui.viewer.app",
     "web": "raftnow.host_ui.web_server",
-    "fuzz": "rigs.app_runs",
+    "fuzz": "rigs.fuzz.campaign",
     "mutants": "rigs.mutants.campaign",
     "bench": "rigs.bench.report",
     "ram": "rigs.ram.measure",

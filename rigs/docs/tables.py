@@ -16,6 +16,7 @@ from raftnow.tools.sim import probes, timing
 from raftnow.tools.sim.scenario import Scenario, found
 from rigs.docs import commands, settings, wire_format
 from rigs.docs.markup import table, with_parts
+from rigs.fuzz.profiles import PROFILES
 from rigs.spec import campaign as spec
 
 README = ROOT / "README.md"
@@ -116,6 +117,13 @@ def app_environment_parts():
     return {"size": size % (APP_KB, GATEWAY_APP_KB, SIZE_MAX // 1024)}
 
 
+def fuzz_tables():
+    """Return {name: Markdown} for the section on the simulator in docs/design/internals.md."""
+    block = sum(profile.share for profile in PROFILES.values())
+    rows = [("`%s`" % name, each.share, each.summary) for name, each in PROFILES.items()]
+    return {"fuzz profiles": table(("profile", "runs of %d" % block, "what is special"), rows)}
+
+
 def internals_tables():
     """Return {name: Markdown} for docs/design/internals.md, from the last `make ram`."""
     results = json.loads((ROOT / "rigs" / "ram" / "results.json").read_text())
@@ -156,7 +164,7 @@ DOCUMENTS = {
     _DOCS / "reference" / "commands.md": commands.parts,
     _DOCS / "reference" / "cluster-toml.md": settings.parts,
     BENCHMARKS: benchmarks_tables,
-    _DOCS / "design" / "internals.md": internals_tables,
+    _DOCS / "design" / "internals.md": lambda: internals_tables() | fuzz_tables(),
     FIRST_BOARDS: first_boards_tables,
     SPECIFICATION: specification_parts,
     TEACHING: teaching_tables,

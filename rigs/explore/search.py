@@ -8,8 +8,8 @@ import sys
 import time
 from hashlib import blake2b
 
-from raftnow.tools.sim.workers import workers
 from rigs.explore.model import CRASH, PROPOSE, Broken, StateSpace, describe, dump, load
+from rigs.workers import workers
 
 _CHUNK = 500  # states per task of a worker process
 BUDGET = {

@@ -1,9 +1,12 @@
 """Killers: the tests that must detect a mutant. The catalogue names them in one of these ways:
 
-    test_log_is_bounded                      a test anywhere in tests/portable must fail
-    stale_tail                               this scenario must fail, or print something else
-    stale_tail (log matching)                this scenario must violate that property
-    fuzz api (api lock)                      a fuzz run of this profile must violate that property
+    test_log_is_bounded         a test anywhere in tests/portable must fail
+    stale_tail                  this scenario must fail, or print something else
+    stale_tail (log matching)   this scenario must violate that property
+    fuzz api (api lock)         a fuzz run of this profile must violate that property
+
+A fuzz killer tries seeds until one does. It is faster and more reliable with options of `make sim`
+that aim at the bug: `fuzz basic only=locks,cuts nodes=3 seconds=5 (mutual exclusion)`.
 
 Board code is imported only when a killer needs it, and so after the mutant has been installed.
 """
@@ -48,11 +51,12 @@ class Killer:
     def find(self) -> Callable[[], tuple[bool, str]]:
         """Return the function that `run` calls. Raises LookupError if there is no such killer."""
         if self.is_fuzz:
-            from raftnow.tools.sim import campaign
-            from rigs import api_runs
+            from rigs.fuzz.profiles import PROFILES
 
-            run = {"basic": campaign.run, "api": api_runs.run}[self.name.split()[1]]
-            return functools.partial(self._fuzz, run)
+            _, profile, *words = self.name.split()
+            if profile not in PROFILES or not self.violates:
+                raise LookupError("'%s' needs a profile and a property" % self.name)
+            return functools.partial(self._fuzz, profile, **dict(word.split("=") for word in words))
         if self.is_scenario:
             from rigs import scenarios
 
@@ -83,10 +87,13 @@ class Killer:
             return False, "passes"
         return not self.violates, "prints something else"
 
-    def _fuzz(self, run: Callable[..., dict]) -> tuple[bool, str]:
+    def _fuzz(self, profile: str, only="", nodes=0, seconds=SEED_S) -> tuple[bool, str]:
+        from rigs.fuzz import campaign
+
         others = set()
         for seed in range(1, SEEDS + 1):
-            result = run(seed, _NODES[seed % 2], SEED_S)
+            size = int(nodes) or _NODES[seed % 2]
+            result = campaign.run(seed, size, float(seconds), only=only, profile=profile)
             if not result["ok"]:
                 if result["violation"]["property"] == self.violates:
                     return True, "seed %d" % seed

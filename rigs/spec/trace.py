@@ -188,8 +188,9 @@ def _wrapped(function, hook):
 
 
 def _play(run: str) -> None:
-    from raftnow.tools.sim import campaign, faults
+    from raftnow.tools.sim import faults
     from rigs import scenarios
+    from rigs.fuzz import campaign
 
     if run.isdigit():
         world, _ = campaign.prepare(int(run), _NODES, _FAULTS_S)

@@ -13,7 +13,7 @@ from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK, CHUNK_REQUEST, COMMITTED, STALE, STATUS
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_storage import MemoryFiles
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.network import make_message
 from tests.portable.testbed import SECRET, Testbed
 

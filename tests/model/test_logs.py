@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import ACK, FOLLOWER, STATUS, SUCCESS, VOTE_REQUEST
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.model.test_model import FrameSource
 
 

@@ -24,7 +24,7 @@ from raftnow.host_ui.model.timeline import Live, apply, load_history
 from raftnow.host_ui.watch import watch_lines
 from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
-from raftnow.tools.sim import campaign
+from rigs.fuzz import campaign
 from tests.demo_cluster import DemoCluster
 from tests.random_recording import CLUSTER, RandomRecording, state
 

@@ -31,7 +31,8 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.wire import FRAME_MAX, Codec
 from raftnow.tools.cli.main import app
-from raftnow.tools.sim import campaign, checks
+from raftnow.tools.sim import checks
+from rigs.fuzz import campaign
 from tests.portable.network import make_message
 from tests.random_recording import CLUSTER, SECRET
 
@@ -250,13 +251,15 @@ def test_replayed_frames_raise_no_alarm():
     assert not any(alarms)
 
 
-@pytest.mark.parametrize("seed, until_ms", [(125, 3000), (126, 5000), (7, 4000)])
-def test_faults_alone_cause_no_alarm(seed, until_ms):
+@pytest.mark.parametrize(
+    "seed, profile, until_ms", [(125, "basic", 3000), (126, "timed", 5000), (7, "timed", 4000)]
+)
+def test_faults_alone_cause_no_alarm(seed, profile, until_ms):
     """Check all frames of a simulator run with losses, replays, restarts and membership changes.
 
     In run 126, a client once received a wrong term for the entry that opened its session.
     """
-    world, _ = campaign.prepare(seed)
+    world, _ = campaign.prepare(seed, profile=profile)
     config = next(iter(world.nodes.values())).config
     codec = Codec(cluster_hash(config.cluster), SecretRing(config.secret), 0, 0)
     checker = TraceChecker()

@@ -3,7 +3,7 @@
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash
 from raftnow.tools.sim.memory_storage import MemoryStorage
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 
 _ring = bytearray(8 * SECTOR)
 

@@ -8,7 +8,7 @@ from raftnow.firmware.apps import app_files
 from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
 from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.storage.files import Files
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
 

@@ -8,7 +8,7 @@ from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_co
 from raftnow.raft import membership
 from raftnow.raft.message import LEADER, LEARNER, REMOVED
 from raftnow.raft.proposals import CAPACITY
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.network import raises
 from tests.portable.testbed import running
 

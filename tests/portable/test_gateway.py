@@ -16,7 +16,7 @@ from raftnow.firmware.gateway.mqtt import MqttClient
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.text import parse_text
 from raftnow.raft.message import BUSY, COMMITTED
-from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
+from rigs.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import holding, raises
 from tests.portable.testbed import Testbed
 

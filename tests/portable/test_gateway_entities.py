@@ -18,7 +18,7 @@ from raftnow.raft.core import Raft
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.raft.settings import Settings
-from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
+from rigs.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import Dice
 
 BASE = "raftnow/demo/"

@@ -6,7 +6,7 @@ from raftnow.firmware.gateway.mqtt import RECEIVE_MAXIMUM
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
 from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST
-from raftnow.tools.sim.memory_broker import is_legal_topic
+from rigs.memory_broker import is_legal_topic
 from tests.portable.test_gateway import GatewayTestbed
 
 BASE = "raftnow/demo/"

@@ -24,7 +24,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.network import Network, holding, make_message, with_leader
 from tests.portable.testbed import bootstrapped
 

@@ -6,7 +6,7 @@ from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.config_values import NAME_MAX_BYTES
 from raftnow.raft import membership
 from raftnow.raft.message import ADMIN_REQUEST, HELLO, LEARNER, LOST, MEMBER_TIMERS, RESULT, VOTER
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable import testbed as testbeds
 from tests.portable.network import make_message, raises
 

@@ -6,7 +6,7 @@ from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.raft.log import Log
 from raftnow.raft.snapshot import Snapshot
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, FlashPowerCut, MemoryFlash
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.network import raises
 
 NO_SNAPSHOT = Snapshot(0, 0)

@@ -2,7 +2,7 @@
 
 from raftnow.firmware.store.encoding import encode_value
 from raftnow.firmware.store.text import format_text, parse_text
-from raftnow.tools.sim.rng import Rng
+from rigs.rng import Rng
 from tests.portable.network import raises
 
 

@@ -37,12 +37,12 @@ from raftnow.raft.proposals import Proposals
 from raftnow.raft.sessions import Sessions
 from raftnow.raft.state import RaftState
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim import campaign
-from raftnow.tools.sim.campaign import fuzz
 from raftnow.tools.sim.checks import Checks, Violation
 from raftnow.tools.sim.faults import RandomFaults, settle
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
+from rigs.fuzz import campaign
+from rigs.fuzz.campaign import fuzz
 from tests.sim.test_sim import led, printed, write
 
 

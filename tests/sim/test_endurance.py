@@ -7,9 +7,9 @@ from raftnow.firmware.membership.peers import Peers
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.sessions import client_name
 from raftnow.tools.sim.checks import Violation
-from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.world import World
+from rigs.fuzz.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 
 
 def endure(seeds: range, seconds: float = SHORT_S, **settings) -> set[str]:

@@ -23,12 +23,12 @@ from raftnow.raft.message import (
     NOT_AN_INTEGER,
     STALE,
 )
-from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability, history_of
 from raftnow.tools.sim.linearizability import NotLinearizable, Read, check, execute
 from raftnow.tools.sim.workload import Workload
 from raftnow.tools.sim.world import World
+from rigs.fuzz import campaign
 
 
 def led(**options):

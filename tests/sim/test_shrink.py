@@ -9,11 +9,11 @@ from typer.testing import CliRunner
 from raftnow.raft.core import Raft
 from raftnow.raft.log import Log
 from raftnow.tools.cli import main as cli
-from raftnow.tools.sim import campaign
 from raftnow.tools.sim.scenario import Scenario, ScenarioError
 from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
 from rigs import __main__ as rigs
-from rigs.shrink import NotShrunk, nodes_line, shrink
+from rigs.fuzz import campaign
+from rigs.fuzz.shrink import NotShrunk, nodes_line, shrink
 from tests.marks import slow_except
 
 NODES, SECONDS = 3, 5
@@ -23,7 +23,9 @@ LIMIT_S = 60  # counts attempts, because of the fixture below
 @pytest.fixture(autouse=True)
 def each_attempt_takes_a_second(monkeypatch):
     """Fake the clock, so that the result does not depend on the speed of the host."""
-    monkeypatch.setattr("rigs.shrink.time", SimpleNamespace(monotonic=itertools.count().__next__))
+    monkeypatch.setattr(
+        "rigs.fuzz.shrink.time", SimpleNamespace(monotonic=itertools.count().__next__)
+    )
 
 
 @pytest.fixture
@@ -94,6 +96,11 @@ def test_passing_run_is_not_shrunk():
         shrink(1, NODES, 2)
     rejected = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
     assert rejected.exit_code == 1 and "violates no invariant" in rejected.stderr
+
+
+def test_run_with_apps_is_not_shrunk():
+    rejected = raftnow("shrink", 1, "--profile", "api")
+    assert rejected.exit_code == 1 and "cannot be shrunk" in rejected.stderr
 
 
 @pytest.mark.parametrize("words", [("play", "no-such-file"), ("play", ".")])

@@ -4,6 +4,8 @@ import json
 import os
 import subprocess
 import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from typer.testing import CliRunner
@@ -18,12 +20,13 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim import campaign
 from raftnow.tools.sim import node as node_module
-from raftnow.tools.sim.campaign import fuzz, run
 from raftnow.tools.sim.world import World
 from rigs import __main__ as rigs
 from rigs.bench.cluster import BenchCluster
+from rigs.fuzz import campaign
+from rigs.fuzz.campaign import fuzz, run
+from rigs.fuzz.profiles import PROFILES, profile_of
 
 
 def led(seed=1, nodes=5, **options):
@@ -44,9 +47,7 @@ def write(world, node_id, index, value):
 
 @pytest.mark.slow
 def test_a_seed_gives_the_same_run_in_any_process():
-    code = (
-        "import json; from raftnow.tools.sim.campaign import run; print(json.dumps(run(4, 5, 5)))"
-    )
+    code = "import json; from rigs.fuzz.campaign import run; print(json.dumps(run(4, 5, 5)))"
     hashes = {run(4, 5, 5)["hash"]}
     for hash_seed in ("1", "2"):
         done = subprocess.run(
@@ -103,22 +104,45 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
     assert not result["ok"] and "installed" in result["rare"] and "violation" not in result
 
 
+def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
+    *reached, missed = [name for profile in PROFILES.values() for name in profile.timers]
+    result = {"ok": True, "expired": reached, "profile": "basic", "nodes": 3}
+    result |= dict.fromkeys(campaign._SUMS, 1)
+    monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
+    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
+    report = fuzz(1000)
+    assert not report["ok"] and report["rare"] == [missed]
+
+
+def test_each_block_of_seeds_has_the_shares_of_the_profiles():
+    shares = {name: profile.share for name, profile in PROFILES.items()}
+    size = sum(shares.values())
+    assert Counter(map(profile_of, range(7 * size, 8 * size))) == shares
+
+
+def test_profile_can_be_chosen():
+    words = "--seed", "3", "--seconds", "1", "--profile"
+    assert printed(0, "sim", *words, "timed")["hash"] != run(3, 0, 1)["hash"]
+    assert printed(0, "fuzz", "--runs", "1", *words, "timed")["profiles"] == {"timed": 1}
+    assert "choose from: basic," in CliRunner().invoke(rigs.group, ["fuzz", *words, "x"]).output
+
+
 @pytest.mark.slow
 def test_the_end_of_a_run_waits_until_all_logs_are_equal():
     """Regression: with this seed, the logs were compared before an entry reached all nodes."""
-    assert run(930000512, 7, 30)["ok"]
+    assert run(930000512, 7, 30, profile="endurance")["ok"]
 
 
 @pytest.mark.slow
 def test_a_leader_may_send_a_heartbeat_for_each_read():
     """With this seed, clients read 44 times in one second, each at a different time."""
-    assert run(940000559, 7, 30)["ok"]
+    assert run(940000559, 7, 30, profile="timed")["ok"]
 
 
 @pytest.mark.slow
 def test_a_node_may_answer_each_frame_of_its_leader():
     """With this seed, one node awaits its snapshot while the leader catches up five others."""
-    assert run(980002394, 7, 30)["ok"]
+    assert run(980002394, 7, 30, profile="timed")["ok"]
 
 
 # Scenarios.

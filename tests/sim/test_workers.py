@@ -2,7 +2,7 @@
 
 import time
 
-from raftnow.tools.sim.workers import workers
+from rigs.workers import workers
 
 TASKS = 5000
 

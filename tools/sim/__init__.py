@@ -5,9 +5,7 @@ The seed determines the run. See docs/design/internals.md.
 The simulated cluster:
 
     rates, links, air              the radio medium
-    rng                            random numbers that are identical on CPython and MicroPython
     memory_flash, memory_storage   in-memory flash chip, journal storage and files
-    memory_broker                  in-memory Wi-Fi router and MQTT broker
     node, timing                   a simulated node, and the execution times of an ESP32
     client, workload               a simulated client, and the commands that it sends
     safety, checks                 invariants, checked after every event
@@ -16,8 +14,7 @@ The simulated cluster:
 
 Its users:
 
-    faults, campaign, workers      fuzz runs with random faults
-    endurance                      the final phase of some runs, which outlasts the firmware timers
+    faults                         random faults, for the fuzzer and for tests of apps
     recorder                       records a run for the viewer
     scenario, scenario_*           runs scenario files, such as those in lessons/
     mutants                        copies of the firmware with a known bug

@@ -34,7 +34,7 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     relaying               a node relays only the frame that it has just accepted, once, and never a
                            vote or vote request; it relays only for a short time after a request
     airtime                a node repeats a frame at most 40 times per second, and replayed frames
-                           trigger few Hellos (tools.sim.endurance)
+                           trigger few Hellos (rigs.fuzz.endurance)
     liveness               within a time limit after the last fault, there is a leader and all
                            stores converge
 

@@ -30,7 +30,7 @@ class MemoryFlash:
 
     Args:
         sectors: The size in sectors, if no `image` is given.
-        rng: A tools.sim.rng.Rng that chooses the effect of a power cut.
+        rng: A random source, like rigs.rng.Rng, that chooses the effect of a power cut.
         image: The initial contents, a bytearray.
 
     Attributes:

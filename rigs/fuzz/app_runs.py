@@ -1,6 +1,6 @@
 """The fuzz runs in which nodes run apps and the MQTT gateway, for longer than their timers last.
 
-Such a run begins like any other (tools.sim.campaign), but apps are pushed and the gateway is
+Such a run begins like any other (rigs.fuzz.campaign), but apps are pushed and the gateway is
 disturbed meanwhile. In its second phase the faults are mild, so that nodes stay up for minutes, and
 the gateway suffers one outage after another. In the end, apps and the gateway must work again.
 
@@ -9,7 +9,7 @@ A timer counts as expired when its effect is seen, not when its time has passed.
 
 import contextlib
 import io
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 
 from raftnow.firmware.gateway import entities, gateway
@@ -20,14 +20,10 @@ from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.boards.apps import pack
 from raftnow.tools.demo.gateway import gateway_settings
 from raftnow.tools.demo.world import AppWorld, LiveNode
-from raftnow.tools.sim import campaign, endurance
 from raftnow.tools.sim.faults import LIVENESS_MS, RandomFaults, demand, settle
-from raftnow.tools.sim.memory_broker import MemoryBroker, MemoryRouter
 from raftnow.tools.sim.world import CLUSTER
-from rigs import api_runs
+from rigs.memory_broker import MemoryBroker, MemoryRouter
 
-EVERY = 30  # one seed in this many is such a run
-FIRST_SEED = 25  # odd, so that none of them replaces a run with an endurance phase
 TIMERS = (
     "app_backoff",
     "app_stable",
@@ -48,7 +44,7 @@ TIMERS = (
     "epoch_transfer",
 )
 
-# (nodes, the long outage) of successive runs. A single node has no successor as leader or gateway.
+# (nodes, the long outage) of successive seeds. A single node has no successor as leader or gateway.
 PLANS = ((1, "no_router"), (3, "no_broker"), (3, "no_ping_answers"), (3, ""))
 _LONG_OUTAGE_MS = 75_000
 _OUTAGES_MS = {"stalled": 8000, "no_forwards": 15_000, "no_reports": 17_000, "isolated": 3000}
@@ -252,7 +248,7 @@ class FuzzedWorld(AppWorld):
         self._demand_app("good")
         self._demand_gateway()
         self._push_app("raises_on_one" if len(self.nodes) > 1 else "good")
-        outages = [*_OUTAGES_MS.items(), (plan_of(self.seed)[1], _LONG_OUTAGE_MS)]
+        outages = [*_OUTAGES_MS.items(), (PLANS[self.seed % len(PLANS)][1], _LONG_OUTAGE_MS)]
         self._draws.shuffle(outages)
         seconds = sum(_PAUSE_MS + ms for _, ms in outages) / 1000
         RandomFaults(self, seconds, self._draws.choice(_MILD_FAULTS))
@@ -325,32 +321,9 @@ class FuzzedWorld(AppWorld):
         demand(self, is_committed, "a change from the broker", _RECOVERY_MS)
 
 
-def plan_of(seed: int) -> tuple[int, str]:
-    """Return the item of PLANS for this seed."""
-    return PLANS[seed // EVERY % len(PLANS)]
-
-
-def run(
-    seed: int,
-    nodes: int = 0,
-    seconds: float = campaign.FAULTS_S,
-    record: str | None = None,
-    only: str = "",
-) -> dict:
-    """As tools.sim.campaign.run, but some seeds have apps and the gateway, or rigs.api_runs."""
-    is_full_run = not only and seconds >= campaign.FAULTS_S
-    if is_full_run and seed % api_runs.EVERY == api_runs.FIRST_SEED:
-        return api_runs.run(seed, nodes, seconds, record)
-    if not is_full_run or seed % EVERY != FIRST_SEED:
-        return campaign.run(seed, nodes, seconds, record, only)
-    nodes = nodes or plan_of(seed)[0]
-    world, faults = campaign.prepare(seed, nodes, seconds, new_world=FuzzedWorld)
-    assert isinstance(world, FuzzedWorld)
-    world.disturb_for(seconds)
+@contextlib.contextmanager
+def last_phase(world: FuzzedWorld, faults_s: float) -> Iterator[FuzzedWorld]:
+    """Enclose a run, and disturb its apps and its gateway while the faults last."""
+    world.disturb_for(faults_s)
     with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
-        return campaign.play_run(world, faults, world, seconds, record)
-
-
-def fuzz(runs: int, nodes: int, seconds: float, first_seed: int) -> dict:
-    """As tools.sim.campaign.fuzz, with these runs and their timers."""
-    return campaign.fuzz(runs, nodes, seconds, first_seed, run, endurance.TIMERS + TIMERS)
+        yield world

@@ -23,7 +23,7 @@ are checked, in addition to those of every run:
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import replace
 from itertools import count
 from random import Random
@@ -37,16 +37,12 @@ from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import message as codes
 from raftnow.tools.demo.apps import Loop
-from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.histories import history_of
 from raftnow.tools.sim.holders import TTLS_MS, Holder
 from raftnow.tools.sim.linearizability import NotLinearizable, Read, Write, check
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
-
-EVERY = 20  # one seed in this many is such a run
-FIRST_SEED = 3  # so that none of them replaces a run with an endurance phase, or of rigs.app_runs
 
 _TURN_US = 5000  # between two turns of an app's event loop, so the store can change at each await
 _SAMPLE_US = 5 * _TURN_US  # between two readings of a clock
@@ -591,14 +587,11 @@ class ApiWorld(World):
             raise self.violation("api history", str(error)) from None
 
 
-def run(
-    seed: int, nodes: int = 0, seconds: float = campaign.FAULTS_S, record: str | None = None
-) -> dict:
-    """As tools.sim.campaign.run, with the apps."""
-    world, faults = campaign.prepare(seed, nodes, seconds, new_world=ApiWorld)
-    assert isinstance(world, ApiWorld)
+@contextlib.contextmanager
+def last_phase(world: ApiWorld, faults_s: float) -> Iterator[ApiWorld]:
+    """Enclose a run, and end the tasks of its apps afterwards."""
     try:
-        return campaign.play_run(world, faults, world, seconds, record)
+        yield world
     finally:
         for node in world.nodes.values():
             node.power_off()

@@ -3,6 +3,7 @@
 import sys
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from random import Random
@@ -10,16 +11,14 @@ from random import Random
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.tools.sim.checks import Violation
-from raftnow.tools.sim.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults, settle
 from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.recorder import Recorder
-from raftnow.tools.sim.timing import MHZ, Timing
-from raftnow.tools.sim.workers import workers
+from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
+from rigs.fuzz.profiles import PROFILES, profile_of
+from rigs.workers import workers
 
-MIX = (3, 5, 7)  # cluster sizes; the seed chooses one
-_LONG_MIX = (3, 5, 3)  # sizes for long runs, whose cost is quadratic in the size
 FAULTS_S = 30
 KINDS = (
     "elections",
@@ -37,14 +36,22 @@ KINDS = (
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
 _COVERAGE_RUNS = 100  # smaller campaigns skip the coverage check
 _COVERAGE_TIMER_RUNS = 1000  # campaigns of this size must see each timer expire
-_LONG_EVERY = 40  # every n-th seed uses the default settings and outlasts every timer
-_SHORT_EVERY = 4  # every n-th seed has a short endurance phase
 _COVERAGE_NODES = 3  # smaller clusters skip the coverage check: conflicts and snapshots are rare
 _CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a normal one
 _DRIFTS_PPM = (100, DRIFT_MAX_PPM)
 _PROGRESS_S = 5
-_SHRINK = "make shrink SEED=%d NODES=%d SECONDS=%g > new.txt"
 _SUMS = ("events", "virtual_seconds", "operations", *KINDS)
+
+
+def choose_profile(seed: int, seconds: float = FAULTS_S, only: str = "", profile: str = "") -> str:
+    """Return `profile` if given, else "basic" for a shortened or restricted run, else the seed's.
+
+    Raises:
+        ValueError: There is no such profile.
+    """
+    if profile and profile not in PROFILES:
+        raise ValueError("unknown profile; choose from: " + ", ".join(PROFILES))
+    return profile or ("basic" if only or seconds < FAULTS_S else profile_of(seed))
 
 
 def prepare(
@@ -53,7 +60,7 @@ def prepare(
     seconds: float = FAULTS_S,
     transcript: list | None = None,
     only: str = "",
-    new_world: Callable[..., World] = World,
+    profile: str = "",
 ) -> tuple[World, RandomFaults]:
     """Create the World of a run and schedule its faults.
 
@@ -63,17 +70,15 @@ def prepare(
         seconds: The duration of the fault phase, in virtual time.
         transcript: A list to which all actions are appended (see World).
         only: Restricts the kinds of faults (see RandomFaults).
-        new_world: A factory that takes the arguments of World.
+        profile: A key of PROFILES, or "" to derive it from the seed.
     """
-    options = options_for_seed(seed, nodes)
-    if new_world is World and (mhz := mhz_for_seed(seed, seconds, only)):
+    profile = choose_profile(seed, seconds, only, profile)
+    options = options_for_seed(seed, nodes, profile)
+    if mhz := PROFILES[profile].mhz:
         options["timing"] = Timing(mhz, has_partition=False)
-    values = (seed, options["nodes"], seconds, only and " ONLY=" + only)
-    world = new_world(
-        seed,
-        **options,
-        replay="make sim SEED=%d NODES=%d SECONDS=%g%s" % values,
-    )
+    values = (seed, profile, options["nodes"], seconds, only and " ONLY=" + only)
+    replay = "make sim SEED=%d PROFILE=%s NODES=%d SECONDS=%g%s" % values
+    world = PROFILES[profile].new_world(seed, **options, replay=replay)
     world.transcript = transcript
     return world, RandomFaults(world, seconds, only)
 
@@ -94,32 +99,16 @@ def catch_violation(world: World, play: Callable[[], object]) -> Violation | Non
     return None
 
 
-def options_for_seed(seed: int, nodes: int = 0) -> dict:
+def options_for_seed(seed: int, nodes: int = 0, profile: str = "basic") -> dict:
     """Return the World options that a run with faults derives from its seed."""
-    is_long = seed % _LONG_EVERY == 0
-    nodes = nodes or (_LONG_MIX if is_long else MIX)[seed % len(MIX)]
+    sizes = PROFILES[profile].sizes
+    nodes = nodes or sizes[seed % len(sizes)]
     return {
         "nodes": nodes,
         "drift_ppm": Random("%d/drift" % seed).choice(_DRIFTS_PPM),
-        "settings": {} if is_long else _limits(seed, nodes),
+        "settings": _limits(seed, nodes) if PROFILES[profile].has_small_limits else {},
         "joined": Random("%d/joined" % seed).random() < 0.8,
     }
-
-
-def mhz_for_seed(seed: int, seconds: float = FAULTS_S, only: str = "") -> int:
-    """Return the processor frequency of a run's nodes, or 0 if their work takes no time.
-
-    Half of the runs use the timing model: not those with an endurance phase, which would take too
-    long, and no shortened or restricted ones.
-    """
-    return 0 if only or seconds < FAULTS_S or seed % _SHORT_EVERY < 2 else MHZ
-
-
-def endurance_seconds(seed: int, seconds: float = FAULTS_S, only: str = "") -> float:
-    """Return the duration of a run's endurance phase. Shortened or restricted runs have none."""
-    if only or seconds < FAULTS_S or seed % _SHORT_EVERY:
-        return 0
-    return SHORT_S if seed % _LONG_EVERY else LONG_S
 
 
 def run(
@@ -128,10 +117,11 @@ def run(
     seconds: float = FAULTS_S,
     record: str | None = None,
     only: str = "",
+    profile: str = "",
 ) -> dict:
     """Run one simulation: inject faults, clear them, and require all nodes to converge.
 
-    Some seeds continue with an endurance phase (tools.sim.endurance).
+    The last phase of the run's profile follows.
 
     Args:
         seed: Determines the run.
@@ -139,6 +129,7 @@ def run(
         seconds: The duration of the fault phase, in virtual time.
         record: The path of a recording to write, or None.
         only: Restricts the kinds of faults (see RandomFaults).
+        profile: A key of PROFILES, or "" to derive it from the seed.
 
     Returns:
         A JSON-serializable report. If a property was violated, `ok` is False and `violation` holds
@@ -146,16 +137,17 @@ def run(
 
     Raises:
         RecordingError: The recording cannot be written.
+        ValueError: `only` or `profile` is unknown.
     """
-    world, faults = prepare(seed, nodes, seconds, only=only)
-    endurance = Endurance(world, endurance_seconds(seed, seconds, only))
-    return play_run(world, faults, endurance, seconds, record)
+    profile = choose_profile(seed, seconds, only, profile)
+    world, faults = prepare(seed, nodes, seconds, only=only, profile=profile)
+    with PROFILES[profile].last_phase(world, seconds) as last_phase:
+        return _play(world, faults, last_phase, seconds, record) | {"profile": profile}
 
 
-def play_run(
+def _play(
     world: World, faults: RandomFaults, last_phase, seconds: float, record: str | None
 ) -> dict:
-    """Execute a prepared run; see `run`. `last_phase` has `play` and `expired`, like Endurance."""
     first_nodes = len(world.nodes)
     if record:
         recorder = Recorder(world)
@@ -214,8 +206,7 @@ def fuzz(
     nodes: int = 0,
     seconds: float = FAULTS_S,
     first_seed: int = 1,
-    one_run: Callable[..., dict] = run,
-    timers: tuple[str, ...] = TIMERS,
+    profile: str = "",
 ) -> dict:
     """Run consecutive seeds on all cores, and stop at the first violation.
 
@@ -226,18 +217,20 @@ def fuzz(
         nodes: The cluster size, or 0 to derive it from each seed.
         seconds: The duration of each fault phase, in virtual time.
         first_seed: The lowest seed.
-        one_run: The function that runs one seed, like `run`.
-        timers: The long timers that can expire in the runs of `one_run`.
+        profile: A key of PROFILES, or "" to derive it from each seed.
 
     Returns:
         A JSON-serializable report with totals over all runs. `present` is the share of runs with
         each kind of event, and `expired` the number of runs in which each timer expired. `ok` is
         False if there was a `violation`, or if some events or timers were too `rare` to count as
-        tested.
+        tested. Only a campaign with all profiles is checked for that.
+
+    Raises:
+        ValueError: There is no such profile.
     """
     began_s = reported_s = time.perf_counter()
     results = []
-    run_seed = partial(one_run, nodes=nodes, seconds=seconds)
+    run_seed = partial(run, nodes=nodes, seconds=seconds, profile=profile)
     with workers() as pool:
         for result in pool.map(run_seed, range(first_seed, first_seed + runs)):
             results.append(result)
@@ -250,8 +243,10 @@ def fuzz(
     present = {
         kind: round(sum(result[kind] > 0 for result in results) / len(results), 3) for kind in KINDS
     }
-    checks_coverage = result["ok"] and runs >= _COVERAGE_RUNS and not 0 < nodes < _COVERAGE_NODES
+    is_broad = not profile and runs >= _COVERAGE_RUNS and not 0 < nodes < _COVERAGE_NODES
+    checks_coverage = result["ok"] and is_broad
     rare = [kind for kind in KINDS if checks_coverage and present[kind] < LEAST_PRESENT]
+    timers = [name for each in PROFILES.values() for name in each.timers]
     expired = {name: sum(name in result["expired"] for result in results) for name in timers}
     if checks_coverage and runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
         rare += [name for name in timers if not expired[name]]
@@ -262,7 +257,8 @@ def fuzz(
         "seconds": round(time.perf_counter() - began_s, 3),
         "present": present,
         "expired": expired,
-        "nodes": nodes or list(MIX),
+        "profiles": Counter(result["profile"] for result in results),
+        "nodes": sorted({result["nodes"] for result in results}),
         "first_seed": first_seed,
         **sums,
     }
@@ -277,9 +273,8 @@ def fuzz(
         _print_progress(
             "to see it: add '--record run.raftlog', then run 'raftnow replay run.raftlog'"
         )
-        _print_progress(
-            "to get a short scenario: " + _SHRINK % (result["seed"], result["nodes"], seconds)
-        )
+        shrink = violation["replay"].replace("make sim", "make shrink")
+        _print_progress("to get a short scenario: %s > new.txt" % shrink)
     return report
 
 

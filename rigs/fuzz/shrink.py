@@ -10,12 +10,13 @@ import textwrap
 import time
 from functools import partial
 
-from raftnow.tools.sim import campaign
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.scenario_parser import CommandError, milliseconds
 from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
-from raftnow.tools.sim.world import BOOT_SPREAD_MS
+from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
+from rigs.fuzz import campaign
+from rigs.fuzz.profiles import PROFILES
 
 LIMIT_S = 600
 _SLACK_US = 1_000_000  # with fewer commands, the violation may occur this much later
@@ -111,7 +112,12 @@ def nodes_line(options):
 
 
 def shrink(
-    seed, nodes=0, seconds: float = campaign.FAULTS_S, limit_s: float = LIMIT_S, on_progress=None
+    seed,
+    nodes=0,
+    seconds: float = campaign.FAULTS_S,
+    limit_s: float = LIMIT_S,
+    on_progress=None,
+    profile="",
 ):
     """Return a short scenario that violates the same invariant as the run of `seed`.
 
@@ -119,10 +125,11 @@ def shrink(
 
     Raises:
         NotShrunk: The run violates no invariant, or does not when it is played as a scenario.
+        ValueError: There is no such profile.
     """
     on_progress = on_progress or (lambda text: None)
     until_s = time.monotonic() + limit_s
-    scenario = _told(seed, nodes, seconds)
+    scenario = _told(seed, nodes, seconds, campaign.choose_profile(seed, seconds, profile=profile))
     on_progress("%d actions: %s" % (len(scenario.actions), scenario.violation))
     if not scenario.breaks():
         raise NotShrunk("seed %d violates an invariant, but not when played as a scenario" % seed)
@@ -136,13 +143,15 @@ def shrink(
     return scenario.text(seed)
 
 
-def _told(seed, nodes, seconds):
+def _told(seed, nodes, seconds, profile):
+    if PROFILES[profile].new_world is not World:
+        raise NotShrunk("a run of the profile '%s' cannot be shrunk: use 'make sim'" % profile)
     actions = []
-    world, _ = campaign.prepare(seed, nodes, seconds, transcript=actions)
+    world, _ = campaign.prepare(seed, nodes, seconds, transcript=actions, profile=profile)
     options = {
         "seed": seed,
         "boot_spread_ms": BOOT_SPREAD_MS,
-        **campaign.options_for_seed(seed, nodes),
+        **campaign.options_for_seed(seed, nodes, profile),
     }
     if world.timing is not None:
         options["mhz"] = world.timing.mhz
@@ -154,7 +163,7 @@ def _told(seed, nodes, seconds):
         violation = violation or campaign.catch_violation(world, partial(rest, world))
     if violation is not None:
         return _Failure(options, told, True, violation)
-    if campaign.endurance_seconds(seed, seconds) and not campaign.run(seed, nodes, seconds)["ok"]:
+    if not campaign.run(seed, nodes, seconds, profile=profile)["ok"]:
         text = "seed %d fails in its endurance phase, which cannot be shrunk: use 'make sim'"
         raise NotShrunk(text % seed)
     raise NotShrunk("seed %d violates no invariant: choose a seed that fails in 'make fuzz'" % seed)

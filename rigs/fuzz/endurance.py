@@ -6,6 +6,7 @@ replayed frames trigger few Hellos. Epochs end, clocks jump, replays flood the c
 disappears, and throughout the phase one node is down or cannot reach the leader.
 """
 
+from contextlib import AbstractContextManager, nullcontext
 from random import Random
 from types import SimpleNamespace
 
@@ -208,3 +209,8 @@ class Endurance:
             "replacement": is_long and before - self._voters,
         }
         self.expired.update(name for name in TIMERS if seen[name])
+
+
+def last_phase(seconds: float, world, faults_s: float) -> AbstractContextManager[Endurance]:
+    """Return the last phase of a profile whose endurance phase lasts `seconds`."""
+    return nullcontext(Endurance(world, seconds))

@@ -1,0 +1,81 @@
+"""The kinds of fuzz runs. Each injects random faults, clears them, and then has a last phase."""
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+
+from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.world import World
+from rigs.fuzz import api_runs, app_runs, endurance
+
+
+@dataclass(frozen=True)
+class Profile:
+    """A kind of fuzz run.
+
+    Attributes:
+        share: How many runs of a block have this profile. A block has the sum of all shares.
+        summary: What is special about it, for the documentation.
+        new_world: A factory that takes the arguments of World.
+        sizes: The cluster sizes, which consecutive seeds take in turn.
+        has_small_limits: False for the default settings of the log, the store and the timers.
+        mhz: The processor frequency of the nodes, or 0 if their work takes no time.
+        last_phase: Called with the world and the seconds of faults. The context encloses the run,
+            and yields an object with `play` and `expired`, like Endurance.
+        timers: The long timers that expire in some of its runs.
+    """
+
+    share: int
+    summary: str
+    new_world: Callable[..., World] = World
+    sizes: tuple[int, ...] = (3, 5, 7)
+    has_small_limits: bool = True
+    mhz: int = 0
+    last_phase: Callable[..., AbstractContextManager] = partial(endurance.last_phase, 0)
+    timers: tuple[str, ...] = ()
+
+
+PROFILES = {
+    "basic": Profile(28, "Only the faults. The nodes' work takes no time"),
+    "timed": Profile(52, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
+    "endurance": Profile(
+        27,
+        "A short endurance phase follows",
+        last_phase=partial(endurance.last_phase, endurance.SHORT_S),
+    ),
+    "long": Profile(
+        3,
+        "Default settings, and an endurance phase that outlasts every timer",
+        sizes=(3, 5, 3),  # the cost is quadratic in the size
+        has_small_limits=False,
+        last_phase=partial(endurance.last_phase, endurance.LONG_S),
+        timers=endurance.TIMERS,
+    ),
+    "api": Profile(
+        6,
+        "An app on every node calls the public API",
+        new_world=api_runs.ApiWorld,
+        last_phase=api_runs.last_phase,
+    ),
+    "apps": Profile(
+        4,
+        "Apps are pushed, and the MQTT gateway suffers outages",
+        new_world=app_runs.FuzzedWorld,
+        sizes=tuple(nodes for nodes, _ in app_runs.PLANS),
+        last_phase=app_runs.last_phase,
+        timers=app_runs.TIMERS,
+    ),
+}
+
+
+def profile_of(seed: int) -> str:
+    """Return the name of the profile of `seed`.
+
+    Each block of seeds has exactly the shares of PROFILES, so the cost of a campaign varies little.
+    """
+    names = [name for name, profile in PROFILES.items() for _ in range(profile.share)]
+    block, position = divmod(seed, len(names))
+    Random("%d/profiles" % block).shuffle(names)
+    return names[position]
