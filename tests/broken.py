@@ -1,10 +1,39 @@
 """Firmware with a bug from the mutant catalogue, for checking that a test detects it."""
 
+import importlib
+import operator
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
+from types import CodeType
+
+import pytest
 
 from raftnow.tools.build import FOLDERS, ROOT
+from raftnow.tools.sim.mutants import Mutant
 from rigs.mutants.campaign import catalogue
+
+
+def _named(name: str) -> Mutant:
+    return {mutant.name: mutant for mutant in catalogue()}[name]
+
+
+def inject(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Apply the mutant `name` to the board code of this process, until the test ends."""
+    mutant = _named(name)
+    changed = {function.rpartition(".")[2] for function, _, _ in mutant.changes}
+    for file, text in mutant.texts().items():
+        module = importlib.import_module("raftnow." + file.removesuffix(".py").replace("/", "."))
+        for code in _nested(compile(text, file, "exec")):
+            if code.co_name in changed:
+                monkeypatch.setattr(operator.attrgetter(code.co_qualname)(module), "__code__", code)
+
+
+def _nested(code: CodeType) -> Iterator[CodeType]:
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant
+            yield from _nested(constant)
 
 
 def mutated_firmware(name: str, folder: Path) -> Path:
@@ -12,7 +41,6 @@ def mutated_firmware(name: str, folder: Path) -> Path:
     for each in FOLDERS:
         shutil.copytree(ROOT / each, folder / each)
     shutil.copy(ROOT / "boot.py", folder)
-    [mutant] = (mutant for mutant in catalogue() if mutant.name == name)
-    for file, text in mutant.texts().items():
+    for file, text in _named(name).texts().items():
         (folder / file).write_text(text, "utf-8")
     return folder

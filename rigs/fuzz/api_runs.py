@@ -3,22 +3,22 @@
 The apps record only what a user can see: arguments, return values and exceptions. These properties
 are checked, in addition to those of every run:
 
-    api history   The calls are linearizable (tools.sim.linearizability). So `add` returns its own
-                  sum, `items` never sees half an `update`, a write that raises Unavailable is never
-                  applied, and a cancelled one at most once. Each pair that a watcher yields counts
-                  as a stale read, so it never goes back; after a restart, by 5 s at most.
-    api tickets   No two calls of `add(key)` return the same number.
-    api watch     A watcher that has nothing to yield agrees with its node's store.
-    api clock     `clock_ms` steps back and jumps only as documented, and all nodes agree on it once
-                  the faults have ended.
-    api lock      No task enters a lock while another is inside, unless that one has been paused
-                  beyond the margin. Tokens increase. A cancellation from outside stays one.
-    api fence     An `update` with a lock is not applied once a later holder has entered, and raises
-                  LockLost after the `async with`.
-    api nodes     `leader` is one of `nodes`, and has led. When a node is cut off and when it is
-                  back, `has_quorum`, `leader` and `online` follow as documented.
-    api ephemeral An ephemeral key is protected from other nodes, and lasts as long as its app runs
-                  and has contact.
+    api history     The calls are linearizable (tools.sim.linearizability). So `add` returns its own
+                    sum, `items` never sees half an `update`, a write that raises Unavailable is
+                    never applied, and a cancelled one at most once. Each pair that a watcher yields
+                    counts as a stale read, so it never goes back; after a restart, by 5 s at most.
+    api tickets     No two calls of `add(key)` return the same number.
+    api watch       A watcher that has nothing to yield agrees with its node's store.
+    api clock       `clock_ms` steps back and jumps only as documented, and all nodes agree on it
+                    once the faults have ended.
+    api lock        No task enters a lock while another is inside, unless that one has been paused
+                    beyond the margin. Tokens increase. A cancellation from outside stays one.
+    api fence       An `update` with a lock is not applied once a later holder has entered, and
+                    raises LockLost after the `async with`.
+    api nodes       `leader` is one of `nodes`, and has led. When a node is cut off and when it is
+                    back, `has_quorum`, `leader` and `online` follow as documented.
+    api ephemeral   An ephemeral key is protected from other nodes, and lasts as long as its app
+                    runs and has contact.
 """
 
 import asyncio

@@ -7,13 +7,14 @@ from random import Random
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.raft import core, election, replication
-from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBODY, VOTE_REQUEST
+from raftnow.raft import replication
+from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBODY
 from raftnow.raft.wire import APPEND_DATA_MAX
 from rigs import __main__ as rigs
 from rigs.explore import model
 from rigs.explore.model import StateSpace, dump, load
 from rigs.explore.search import explore
+from tests.broken import inject
 
 
 def run(budget, **options):
@@ -78,36 +79,20 @@ def caught(what, budget, **options):
 
 
 def test_caught_voting_twice(monkeypatch):
-    def on_vote_request(raft, message):
-        if message.term == raft.term and raft.vote != raft.identity:
-            raft.vote = NOBODY
-        election.on_vote_request(raft, message)
-
-    monkeypatch.setitem(core._HANDLERS, VOTE_REQUEST, on_vote_request)
+    inject("a node votes twice in one term", monkeypatch)
     caught("election safety", {"timeout": 2})
 
 
 @pytest.mark.slow
 def test_caught_deleting_without_a_conflict(monkeypatch):
-    def append_entries(raft, index, entries):
-        if raft.log.last_index > index:
-            raft.log.truncate(index + 1)
-        return original(raft, index, entries)
-
-    original = replication.append_entries
-    monkeypatch.setattr(replication, "append_entries", append_entries)
+    inject("the log is truncated without a conflict", monkeypatch)
     budget = {"timeout": 1, "propose": 2, "duplicate": 1}
     result = run(budget, states=100_000)
     assert not result["ok"], result
 
 
 def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
-    """The injected bug makes the leader ignore a valid rejection as stale."""
-
-    def rejects_still(raft, follower, message):
-        return message.acked_seq > raft.first_seq and message.index > follower.match_index
-
-    monkeypatch.setattr(replication, "_is_current_rejection", rejects_still)
+    inject("a leader ignores a valid rejection", monkeypatch)
     caught("progress: leader 1 does not bring node", {"timeout": 1})
 
 

@@ -2,9 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.leases import Leases
 from raftnow.tools.sim.checks import Violation
-from raftnow.tools.sim.holders import MUTUAL_EXCLUSION
 from raftnow.tools.sim.world import World
 
 
@@ -15,15 +13,6 @@ def with_a_holder():
     holder = world.run_until_true(lambda: next((h for h in world.holders if h.token), None), 2000)
     holder._leave_us = 1 << 40
     return world, holder
-
-
-def test_a_holder_that_overstays_its_lease_is_caught(monkeypatch):
-    world, holder = with_a_holder()
-    monkeypatch.setattr(Leases, "is_valid", lambda self, claim: claim.index > 0)
-    world.partition([[holder.node.id], [n for n in world.nodes if n != holder.node.id]])
-    with pytest.raises(Violation, match="while node %d holds" % holder.node.id) as caught:
-        world.run(4000)
-    assert caught.value.property == MUTUAL_EXCLUSION
 
 
 def test_a_holder_that_is_paused_beyond_the_margin_is_excused_but_has_the_lower_token():

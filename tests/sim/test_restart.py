@@ -1,10 +1,6 @@
 """What a node knows right after a power cut."""
 
-import pytest
-
-from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.tools.sim.checks import Violation
 from raftnow.tools.sim.world import World
 
 
@@ -29,12 +25,6 @@ def test_node_restarts_with_its_last_values_without_a_quorum():
     before = world.nodes[1].running.state_machine.digest()
     restart_alone(world)
     assert world.nodes[1].running.state_machine.digest() == before
-
-
-def test_checker_notices_a_node_that_restarts_with_old_values(monkeypatch):
-    monkeypatch.setattr(Journal, "applied", lambda journal, index: None)
-    with pytest.raises(Violation, match="fresh after restart"):
-        restart_alone(after_writes(3, 50))
 
 
 def test_steady_writes_cost_no_extra_journal_record():

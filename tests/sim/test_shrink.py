@@ -6,14 +6,13 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.raft.core import Raft
-from raftnow.raft.log import Log
 from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.scenario import Scenario, ScenarioError
 from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
 from rigs import __main__ as rigs
 from rigs.fuzz import campaign
 from rigs.fuzz.shrink import NotShrunk, nodes_line, shrink
+from tests.broken import inject
 from tests.marks import slow_except
 
 NODES, SECONDS = 3, 5
@@ -30,8 +29,7 @@ def each_attempt_takes_a_second(monkeypatch):
 
 @pytest.fixture
 def votes_for_any_log(monkeypatch):
-    """Inject a bug: nodes vote for any log (§5.4.1)."""
-    monkeypatch.setattr(Log, "is_up_to_date", lambda log, index, term: True)
+    inject("a vote is granted to a shorter log", monkeypatch)
 
 
 def first_broken():
@@ -71,10 +69,7 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
 
 @pytest.mark.slow
 def test_run_with_a_node_exception_is_shrunk_too(monkeypatch):
-    def fails(raft, target):
-        raise ZeroDivisionError("planted")
-
-    monkeypatch.setattr(Raft, "transfer", fails)
+    inject("a leadership transfer raises an exception", monkeypatch)
     text = shrink(first_broken()[0], NODES, SECONDS, LIMIT_S)
     assert "no node fails" in text and "planted" in text
     assert len(text.splitlines()) < 30

@@ -25,6 +25,7 @@ It covers Figure 3 of the Raft paper, plus properties of the clients, the radio 
     durability             an entry reported to a client as COMMITTED stays committed
     exactly once           a command is applied at most once, and never after it was rejected
     linearizable reads     a read reflects every write that any client knew of when the read began
+    linearizability        one order of all calls explains their results (tools.sim.histories)
     mutual exclusion       no node enters a lock while another is inside, unless that one was paused
                            beyond the margin; tokens increase (tools.sim.holders)
     no node fails          no assertion fails, no other exception escapes, and no node receives a
