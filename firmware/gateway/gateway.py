@@ -20,7 +20,6 @@ from struct import pack, unpack
 from raftnow.firmware import admin
 from raftnow.firmware.config_values import ConfigError, is_decimal, pop_int, pop_string
 from raftnow.firmware.metadata import GATEWAY, with_field
-from raftnow.firmware.store.encoding import encode_key
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
@@ -35,9 +34,6 @@ REJECTED = const(4)  # rejected by the broker: the MQTT reason code
 FAILED = const(5)  # an unexpected error
 CONNECTING = const(6)  # no gateway is active yet
 SCAN_ABORTED = const(7)  # the scan for the router was aborted, because the quorum needs this node
-
-# The Home Assistant components (entity types) that can show a key.
-COMPONENTS = ("binary_sensor", "button", "light", "number", "sensor", "switch", "text")
 
 _STATUS = "<BBI"
 # Appointment numbers wrap here, so that an appointment fits in 30 bits.
@@ -66,7 +62,7 @@ class GatewaySettings:
         broker, port: The broker's IP address and port.
         user, password: The credentials for the broker.
         entities: {key, or prefix followed by "*": {option: value}}, with Home Assistant's options,
-            `component` and `exclude`.
+            `component` and `exclude`. Only the host checks them (host_ui.client.cluster_schema).
 
     Raises:
         ConfigError: A setting is missing, invalid or unknown.
@@ -89,17 +85,7 @@ class GatewaySettings:
             raise ConfigError("port 8883 needs TLS, for which boards lack the memory: use 1883")
         self.user = pop_string(values, "user", 1, 64, "")
         self.password = pop_string(values, "password", 1, 64, "")
-        self.entities = entities = values.pop("entities", {})
-        for name in entities if isinstance(entities, dict) else [entities]:
-            if name is entities or not isinstance(entities[name], dict):
-                raise ConfigError("entities needs a table for each key: [gateway.entities.lamp]")
-            try:
-                encode_key(name)
-            except ValueError as error:
-                raise ConfigError("entities: %s" % error)
-            if entities[name].get("component", "sensor") not in COMPONENTS:
-                text = "entities: the component of %r must be one of %s"
-                raise ConfigError(text % (name, ", ".join(COMPONENTS)))
+        self.entities = values.pop("entities", {})
         for name in values:
             raise ConfigError("unknown setting %r of gateway" % name)
 

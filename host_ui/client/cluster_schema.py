@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple, TypeVar
 
 from raftnow.firmware.config import ConfigError, parse_secret
-from raftnow.firmware.gateway.gateway import COMPONENTS
+from raftnow.firmware.store.encoding import encode_key
 from raftnow.raft.settings import Settings
 
 
@@ -108,6 +108,8 @@ _TYPE_NAMES = {
     list: "a list, like [1, 2, 3]",
     dict: "a table: a [section] header, followed by its settings",
 }
+# The Home Assistant components (entity types) that can show a key.
+COMPONENTS = ("binary_sensor", "button", "light", "number", "sensor", "switch", "text")
 # With other values for these options of an entity, commands could be lost without a result.
 _GATEWAY_OPTIONS = ("command_topic", "qos")
 # The firmware's errors start with a config.json name. These names differ in cluster.toml.
@@ -170,6 +172,12 @@ def _check_options(key: str, options: object) -> None:
     """Check that an entry of `entities` has an effect, and can be sent as JSON."""
     what = "%r in [gateway.entities]" % key
     options = _check_type(what, options, dict)
+    try:
+        encode_key(key)
+    except ValueError as error:
+        raise ConfigError("%s: %s" % (what, error)) from None
+    if options.get("component", COMPONENTS[0]) not in COMPONENTS:
+        raise ConfigError("the component of %s must be one of %s" % (what, ", ".join(COMPONENTS)))
     if "*" in key[:-1]:
         raise ConfigError('%s: write * only at the end, as in "temp/*"' % what)
     is_excluded = _check_type("'exclude' of " + what, options.get("exclude", False), bool)

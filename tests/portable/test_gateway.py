@@ -529,16 +529,12 @@ def test_invalid_gateway_settings_are_rejected():
         "broker": "homeassistant.local",
         "port": 8883,
         "wifi": "",
-        "entities": {"1": 3},
         "wife": "Home",
     }
     for name in wrong:
         values = dict(good)
         values[name] = wrong[name]
         raises(ConfigError, GatewaySettings, values, "demo")
-    for component in ("#", "lock", []):
-        entities = {"lamp": {"component": component}}
-        raises(ConfigError, GatewaySettings, good | {"entities": entities}, "demo")
 
 
 def test_key_created_inside_the_cluster_is_published_and_discovered():
