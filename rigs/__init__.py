@@ -14,6 +14,7 @@ docs/                generates tables, screenshots and the website's pages
 memory_broker.py     an in-memory Wi-Fi router and MQTT broker; it runs on MicroPython too
 rng.py               random numbers that are identical on CPython and MicroPython
 workers.py           worker processes for campaigns
+clock.py             simulated time, shared by the host's code, virtual boards and the demo
 interpreter.py       starts MicroPython's Unix port, through run_micropython.py
 official_images.py   provides the official MicroPython images without micropython.org
 """

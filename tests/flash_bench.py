@@ -4,7 +4,7 @@ Each board consists of a mock bootloader for the real esptool, and a virtual boa
 port for the real mpremote. When a bootloader session ends, the bench inspects the flash, and boots
 the virtual board with the partition table and the frozen modules that it finds there.
 
-`python tests/flash_bench.py ARGS` runs `raftnow ARGS` with these boards as the USB ports.
+`python -m tests.flash_bench ARGS` runs `raftnow ARGS` with these boards as the USB ports.
 Environment variables specify the boards, the firmware image, and when to kill the process.
 """
 
@@ -14,14 +14,13 @@ import os
 import re
 import signal
 import socket
-import subprocess
-import sys
 import threading
 from pathlib import Path
 
+from rigs import clock
+
 ROOT = Path(__file__).resolve().parent.parent
 PORTS, DOOR, KILL, IMAGE = "BENCH_PORTS", "BENCH_DOOR", "BENCH_KILL", "BENCH_IMAGE"
-BOOT_TIMEOUT = "BENCH_BOOT_TIMEOUT"  # boot timeout, in seconds
 
 
 def firmware(version):
@@ -149,16 +148,8 @@ class Bench:
             DOOR: str(self._door.getsockname()[1]),
             KILL: str(kill_at),
             IMAGE: str(image),
-            BOOT_TIMEOUT: "3" if self._is_broken else "30",
         }
-        return subprocess.run(
-            [sys.executable, __file__, *map(str, words)],
-            env=os.environ | folders | environment,
-            cwd=ROOT,
-            capture_output=True,
-            text=True,
-            timeout=300,
-        )
+        return clock.run_python(__name__, *words, env=os.environ | folders | environment, cwd=ROOT)
 
     def stop(self, name):
         """Stop a board, as if it were held in reset or waiting in its bootloader."""
@@ -229,9 +220,7 @@ def main():
     chip.esptool.reset_chip = restart
     image = Path(os.environ[IMAGE]).read_bytes()
     flash.firmware_image = lambda official: images.Image(official.kind, image)
-    flash._START_S = int(os.environ[BOOT_TIMEOUT])
-    # A busy host boots virtual boards slowly; do not reset them while they boot.
-    serial._ATTEMPTS = (False, False, False)
+    flash._parallel_map = parallel_map
     left = int(os.environ[KILL])
     if left:
         die_within(
@@ -241,6 +230,21 @@ def main():
             (serial.SerialBoard, "_compare"),
         )
     cli.main()
+
+
+def parallel_map(do, items):
+    """Like tools.boards.flash._parallel_map, with threads that take part in simulated time."""
+    results = {}
+
+    def run(position, item):
+        results[position] = do(item)
+
+    threads = [clock.Thread(target=run, args=numbered) for numbered in enumerate(items)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    return [results[position] for position in range(len(threads))]
 
 
 def die_within(steps, *methods):
@@ -262,5 +266,4 @@ def die_within(steps, *methods):
 
 
 if __name__ == "__main__":
-    sys.path.insert(0, str(ROOT))
     main()

@@ -1,75 +1,110 @@
-"""Control of the radio medium between virtual boards, including fault injection.
+"""The radio medium between virtual boards, including fault injection.
 
-The medium runs in its own process (air_process.py). A request is one line with the Python literal
-(name, arguments, keywords). The response is (result, None) or (None, error).
+It forwards frames between the boards' UDP sockets (airlink.py), according to tools.sim.air.Air.
 """
 
-import ast
-import subprocess
-import sys
-import threading
+import contextlib
+import random
+import socket
 
-from raftnow.tools.build import ROOT
+from raftnow.tools.sim.air import Air
+from rigs.clock import NEVER, Clock
+from rigs.virtual import airlink
 from rigs.virtual.image import VirtualBoardError
-
-_END_S = 5
 
 
 class VirtualAir:
-    """A handle to the radio medium's process. Methods may raise VirtualBoardError."""
+    """The radio medium, a task of `clock`. Methods may raise VirtualBoardError.
 
-    def __init__(self, macs: dict[str, bytes], seed: int | None = None):
-        """Start the process. `macs` is {board name: MAC}; the caller may add boards to it later."""
+    Args:
+        clock: The boards' clock.
+        macs: {board name: MAC}. The caller may add boards to it later.
+        seed: The random seed.
+
+    Attributes:
+        port: The UDP port to which boards send.
+    """
+
+    def __init__(self, clock: Clock, macs: dict[str, bytes], seed: int | None = None):
+        self._clock = clock
         self._macs = macs
-        self._lock = threading.Lock()
-        command = [sys.executable, "-m", "rigs.virtual.air_process"]
-        self._process = subprocess.Popen(
-            command if seed is None else [*command, str(seed)],
-            cwd=ROOT,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            process_group=0,  # so that Ctrl-C in the terminal does not terminate it
-        )
-        assert self._process.stdin is not None and self._process.stdout is not None
-        self._requests, self._answers = self._process.stdin, self._process.stdout
-        self.pid = self._process.pid
-        self.port = int(self._answers.readline() or 0)
-        if not self.port:
-            self.close()
-            raise VirtualBoardError("the radio of the virtual boards did not start: try again")
+        self._air = Air(random.Random(seed))
+        self._addresses = {}  # MAC -> address of the board's socket
+        self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
+        self._socket.bind(("127.0.0.1", 0))
+        self._socket.setblocking(False)
+        self.port = self._socket.getsockname()[1]
+        clock.add(self)
 
-    def call(self, name, *args, **keywords):
-        """Call the method `name` of rigs.virtual.air_process.AirProcess or tools.sim.air.Air."""
-        with self._lock:
+    def close(self) -> None:
+        self._clock.remove(self)
+        self._socket.close()
+
+    def call(self, name: str, *args, **keywords):
+        """Call the method `name` of this class or of tools.sim.air.Air, at the current time."""
+        with self._clock.lock:
+            self.run()
             try:
-                print((name, args, keywords), file=self._requests, flush=True)
-                result, error = ast.literal_eval(self._answers.readline())
-            except (OSError, ValueError, SyntaxError):
-                raise VirtualBoardError("the radio of the virtual boards has exited") from None
-        if error:
-            raise VirtualBoardError("the radio rejected %s: %s" % (name, error))
-        return result
+                return (getattr(self, name, None) or getattr(self._air, name))(*args, **keywords)
+            except (ValueError, LookupError, TypeError) as error:
+                raise VirtualBoardError("the radio rejected %s: %s" % (name, error)) from None
 
-    def close(self):
-        """Terminate the process, which kills all boards that it watches."""
-        self._requests.close()
-        try:
-            self._process.wait(_END_S)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
-        self._answers.close()
-
-    def partition(self, groups: list[list[str]]):
+    def partition(self, groups: list[list[str]]) -> None:
         """Deliver frames only within each group. A board may be in several groups, or in none."""
-        self.call("partition", [[self._mac(name) for name in group] for group in groups])
+        with self._clock.lock:
+            self._air.partition([[self._mac(name) for name in group] for group in groups])
 
-    def heal(self):
+    def heal(self) -> None:
         """Remove the partition."""
-        self.call("heal")
+        with self._clock.lock:
+            self._air.heal()
 
-    def _mac(self, name):
+    def _mac(self, name: str) -> bytes:
         if name not in self._macs:
             raise VirtualBoardError("there is no board %s" % name)
         return self._macs[name]
+
+    # --- for `call` ---
+
+    def switch_off(self, mac: bytes) -> None:
+        if mac in self._addresses:
+            self._air.station(mac, self._air.stations[mac].medium.channel, False)
+
+    def jam(self, seconds: float) -> None:
+        self._air.jam(self._clock.now_us, self._clock.now_us + int(1e6 * seconds))
+
+    def calm(self) -> None:
+        self._air.calm(self._clock.now_us)
+
+    # --- rigs.clock.Task ---
+
+    def waits_for(self) -> tuple[float, list[socket.socket]]:
+        return self._air.next_us() or NEVER, [self._socket]
+
+    def run(self) -> None:
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                self._handle(*self._socket.recvfrom(65536))
+        for at_us, sent, receivers, done in self._air.advance(self._clock.now_us):
+            address, serial, payload = sent.token
+            for receiver, rssi in receivers:
+                frame = airlink.pack_frame(at_us, rssi, sent.sender.mac, payload)
+                self._socket.sendto(frame, self._addresses[receiver])
+            if done:
+                self._socket.sendto(airlink.pack_sent(serial), address)
+
+    def _handle(self, datagram: bytes, address: tuple) -> None:
+        kind = datagram[0] if datagram else 0
+        if kind == airlink.SEND:
+            src, serial = airlink.unpack_send(datagram)
+            payload = datagram[airlink.SEND_HEADER :]
+            if src in self._addresses and self._air.stations[src].on:
+                self._air.submit(self._clock.now_us, src, len(payload), (address, serial, payload))
+        elif kind == airlink.STATE:
+            mac, channel, flags = airlink.unpack_state(datagram)
+            station = self._air.station(mac, channel, bool(flags & airlink.RADIO))
+            station.rate = airlink.RATES.get(flags >> airlink.RATE_SHIFT, 1)
+            self._addresses[mac] = address
+        elif kind == airlink.WAKE:
+            self._socket.sendto(datagram, address)

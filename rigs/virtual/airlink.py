@@ -1,7 +1,7 @@
-"""The loopback UDP protocol between a virtual board and the radio medium's process ("air").
+"""The loopback UDP protocol between a virtual board and the radio medium ("air").
 
-Both the board (MicroPython) and the air process (CPython) import this file. All integers are
-little-endian. The air process sends to the address of a board's last STATE datagram.
+Both the board (MicroPython) and the air (CPython) import this file. All integers are
+little-endian. The air sends to the address of a board's last STATE datagram.
 
 | kind | from -> to | body |
 |---|---|---|

@@ -1,6 +1,7 @@
 """Lifecycle management of virtual boards.
 
-Each board is a MicroPython process, and the radio is another process:
+Each board is a MicroPython process. Inside the block, the calling thread is on the boards'
+simulated time (rigs/clock.py), so they run only while it waits:
 
     with VirtualBoards("build/virtual/demo") as boards:
         for n in range(1, 6):
@@ -11,17 +12,18 @@ Each board is a MicroPython process, and the radio is another process:
         boards.restart("node1")
 
 A board's files are in DIRECTORY/NAME: flash.bin, rtc.bin, console.log, settings.json, and `port`,
-its serial port. A board that resets itself is restarted. If this process exits for any reason, the
-air process kills all boards.
+its serial port. A board that resets itself is restarted. If this process exits for any reason, so
+do all boards.
 """
 
+import contextlib
 import json
-import select
-import threading
+import sys
 import time
 from pathlib import Path
 
-from rigs.interpreter import micropython
+from rigs import clock
+from rigs.interpreter import library
 from rigs.virtual import image, process
 from rigs.virtual.air import VirtualAir
 from rigs.virtual.image import VirtualBoardError
@@ -29,9 +31,7 @@ from rigs.virtual.process import VirtualBoard
 
 # Terminates every REPL response. Code under test should not print it.
 PROMPT = process.PROMPT.decode()
-# The polling interval for serial ports and watchdogs.
-_STEP_S = 0.05
-WAIT_S = 120  # for console output; far more than a board needs on a busy host
+WAIT_S = 30  # for console output
 OPTIONS = {"program_us", "erase_us", "ticks_offset_ms", "wifi", "espnow_v2"}
 OPTIONS |= {"leak_after", "torn_every", "has_eui64", "applied_log"}
 
@@ -39,23 +39,37 @@ OPTIONS |= {"leak_after", "torn_every", "has_eui64", "applied_log"}
 class VirtualBoards:
     """The virtual boards in one directory. close(), or leaving the `with` block, kills them all."""
 
-    def __init__(self, directory, seed: int | None = None):
-        """Start the radio medium with `seed`. Raise VirtualBoardError if MicroPython is missing."""
+    def __init__(self, directory, seed: int | None = None, real_time: bool = False):
+        """Start the radio medium.
+
+        Args:
+            directory: The folder for the boards' files.
+            seed: The random seed of the radio medium.
+            real_time: Run the boards in the background, at the pace of real time, for a peer that
+                has a clock of its own, such as a broker or a browser.
+
+        Raises:
+            VirtualBoardError: MicroPython is missing, or the host does not run Linux.
+        """
+        if sys.platform != "linux":
+            raise VirtualBoardError("virtual boards need Linux")
         self.directory = Path(directory).resolve()
         self.directory.mkdir(parents=True, exist_ok=True)
         try:
-            micropython()
+            library()
         except ImportError as error:
             raise VirtualBoardError(str(error)) from None
         self._boards = {}
         self._macs = {}
         self._router = self.directory / "router"
         self._router.write_text("")
-        self._lock = threading.RLock()
-        self._closing = False
-        self.air = VirtualAir(self._macs, seed)
-        self._monitor = threading.Thread(target=self._watch, daemon=True, name="virtual-boards")
-        self._monitor.start()
+        self._stack = contextlib.ExitStack()
+        self._clock = self._stack.enter_context(
+            clock.real_time() if real_time else clock.simulated_time()
+        )
+        self._lock = self._clock.lock
+        self.air = VirtualAir(self._clock, self._macs, seed)
+        self._stack.callback(self.air.close)
 
     def __enter__(self):
         return self
@@ -65,29 +79,13 @@ class VirtualBoards:
 
     def close(self):
         """Terminate all processes. Images and logs are kept."""
-        with self._lock:
-            if self._closing:
-                return
-            self._closing = True
-            for board in self._boards.values():
-                board.end()
-        self._monitor.join()
-        for board in self._boards.values():
-            board.port.close()
-        self.air.close()
+        self._stack.close()
 
-    def _watch(self):
-        """Handle the boards' messages, resets and watchdogs. Runs in the monitor thread."""
-        while not self._closing:
-            with self._lock:
-                ends = [end for board in self._boards.values() for end in board.ends()]
-            try:
-                select.select(ends, [], [], _STEP_S)
-            except (OSError, ValueError):
-                pass  # a board was switched off after its files were listed
-            with self._lock:
-                for board in self._boards.values() if not self._closing else ():
-                    board.serve()
+    def _remove(self, board):
+        with self._lock:
+            self._clock.remove(board)
+            board.end()
+            board.port.close()
 
     def _board(self, name):
         if name not in self._boards:
@@ -128,7 +126,7 @@ class VirtualBoards:
             raise VirtualBoardError("two boards cannot have the same MAC")
         directory = self.directory / name
         directory.mkdir(mode=0o700, exist_ok=True)  # it contains the cluster secret
-        board = VirtualBoard(directory, mac, options, self.air, self._router)
+        board = VirtualBoard(directory, mac, options, self._clock, self.air, self._router)
         contents = dict(files or {})
         if config is not None:
             contents["/config.json"] = json.dumps(config)
@@ -139,6 +137,8 @@ class VirtualBoards:
         with self._lock:
             self._boards[name] = board
             self._macs[name] = mac
+            self._clock.add(board)
+        self._stack.callback(self._remove, board)
         self.flash(name, modules)
         return board
 
@@ -219,8 +219,7 @@ class VirtualBoards:
             board = self._board(name)
             if board.process is None:
                 raise VirtualBoardError("%s is off" % name)
-            if not board.type(text.encode()):
-                raise VirtualBoardError("%s does not read its serial input" % name)
+            board.type(text.encode())
 
     def wait_for(self, name, text, timeout_s=WAIT_S, start=0) -> str:
         """Wait until the board has printed `text`, and return its output from byte `start` on."""

@@ -37,7 +37,8 @@ class VirtualCluster:
         seed: The random seed of the radio medium.
         settings: Overrides for raft.settings.
         app: The source code or Path of an app for the nodes.
-        gateway: The [gateway] table of the cluster file. Its router is put in range.
+        gateway: The [gateway] table of the cluster file. Its router is put in range. The boards
+            then run in real time, because the broker does.
         voters: The planned number of voters, or None for the default. The other nodes join.
         groups: The names of the boards that are in range of each other, or None for all of them.
         **options: Options for the nodes' boards; see VirtualBoards.add.
@@ -73,7 +74,7 @@ class VirtualCluster:
             self.cluster.settings["planned_voters"] = voters
         self.cluster.save(directory / "cluster.toml")
         self._mark = mark_running(directory / "cluster.toml")
-        self.boards = VirtualBoards(directory, seed=seed)
+        self.boards = VirtualBoards(directory, seed=seed, real_time=bool(gateway))
         if gateway:
             router = {"ssid": gateway["wifi"], "key": gateway["wifi_password"], "channel": 1}
             options.setdefault("wifi", router)
@@ -94,7 +95,6 @@ class VirtualCluster:
             if groups is not None:
                 self.boards.air.partition(groups)
             self.boards.start_all()
-            # On a busy host, the collector can take longer to boot than a client waits for it.
             self.boards.wait_for(COLLECTOR, "collector, UDP port")
         except BaseException:
             self.__exit__()

@@ -26,7 +26,7 @@ class SerialPort:
         os.close(slave)  # so the kernel can tell whether a program has opened it
         os.set_blocking(self._master, False)
         self._poll = select.poll()
-        self._poll.register(self._master, 0)
+        self._poll.register(self._master, select.POLLIN)
         self._unread = b""
         link.unlink(missing_ok=True)
         link.symlink_to(self.path)
@@ -38,7 +38,18 @@ class SerialPort:
         os.close(self._master)
 
     def is_open(self):
-        return not self._poll.poll(0)  # the only possible event is POLLHUP: no program has it open
+        return not self._events() & select.POLLHUP
+
+    def may_have_input(self):
+        """Return True if a program has the port open, or has left input behind."""
+        return self._events() != select.POLLHUP
+
+    def has_output(self):
+        """Return True if output is waiting for a slow reader."""
+        return bool(self._unread)
+
+    def _events(self):
+        return sum(events for _, events in self._poll.poll(0))
 
     def read(self):
         """Return the pending input, or b"" if there is none."""
@@ -57,4 +68,11 @@ class SerialPort:
         try:
             self._unread = self._unread[os.write(self._master, self._unread) :]
         except OSError:
-            pass  # full: the reader is slow
+            return  # full: the reader is slow
+        # The kernel passes the data on in the background, unless a reader polls. Do that now, so
+        # that it has arrived before simulated time advances.
+        reader = os.open(self.path, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)
+        arrival = select.poll()
+        arrival.register(reader, select.POLLIN)
+        arrival.poll(0)
+        os.close(reader)

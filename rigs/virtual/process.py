@@ -3,38 +3,50 @@
 import json
 import os
 import pty
-import signal
+import select
+import socket
 import subprocess
+import sys
 import termios
-import time
 import tty
-from pathlib import Path
+from typing import NamedTuple
 
-from rigs.interpreter import micropython
+from rigs.clock import NEVER
+from rigs.interpreter import library
 from rigs.virtual import image
+from rigs.virtual.board_clock import WAIT, WAKE
 from rigs.virtual.port import SerialPort
 
 # machine.reset_cause() for each kind of reset.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
-# The minimum time between two boots, in seconds. A real board takes longer.
-REBOOT_PAUSE = 0.2
 
+_REBOOT_US = 200_000  # the minimum time between two boots; a real board takes longer
+_RETRY_US = 1000  # for input and output that could not be delivered yet
 _HEAP = "heapsize=1M"  # for the heap of a chip, and for the fake modules
 # This leaves the REPL with the globals of boot.py and main.py, and no others.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
 _IS_RAW, PROMPT = b"raw REPL", b">>> "
-# Ctrl-C is deferred until the process sleeps, for at most this many seconds of its CPU time.
-_INTERRUPT_WAIT = 0.3
+# The fakes are written in Python, so an interrupt could tear a call that is atomic on a chip. That
+# cannot happen during a sleep, so Ctrl-C is deferred until the board sleeps, for at most this long.
+_INTERRUPT_US = 300_000
 # The same limit for an interrupt requested by a scheduled callback, which has returned by then.
-_SCHEDULED_WAIT = 0.05
+_SCHEDULED_US = 40_000
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
 _CTRL_A, _CTRL_C = b"\x01", b"\x03"
 _CONTROLS = bytes(set(range(32)) - set(b"\t\n\x1b"))  # of raw mode
 
 
+class _Timer(NamedTuple):
+    """A running machine.Timer."""
+
+    due_us: float
+    period_us: float  # NEVER if it rings only once
+    call: tuple[int, int]  # the address of a MicroPython function, and its argument
+
+
 class VirtualBoard:
-    """One virtual board.
+    """One virtual board, a task of `clock`. All times are in us on that clock.
 
     Attributes:
         state: "off", "on", or "dead" if the process exited by itself.
@@ -42,7 +54,7 @@ class VirtualBoard:
         options: See VirtualBoards.add.
     """
 
-    def __init__(self, directory, mac, options, air, router):
+    def __init__(self, directory, mac, options, clock, air, router):
         self.image = directory / "flash.bin"
         self.log = directory / "console.log"  # all console output
         self.mac = mac
@@ -53,19 +65,27 @@ class VirtualBoard:
         self.boots = 0
         self.pins = {}  # {output pin: level}; only deep sleep and a power cut release a pin
         self._directory = directory
+        self._clock = clock
         self._air = air
         self._router = router
         self._messages = -1  # file descriptor of the pipe from the fake chip
         self._unread = b""  # the incomplete last message
         self._terminal = -1  # file descriptor of the terminal that its MicroPython uses
+        self._channel = -1  # file descriptor of the socket to its clock (board_clock.py)
+        self._typed = b""  # input that has not reached the terminal yet
+        self._is_booting = False  # until boot.py begins
+        self._is_computing = False  # as opposed to sleeping
+        self._timers: dict[int, _Timer] = {}
         self._can_interrupt = False  # whether Ctrl-C interrupts the running code
         self._is_raw = False  # whether the REPL is in raw mode; survives a soft reset
         self._wlan = None  # the Wi-Fi state; survives a soft reset
         self._cause = "power"
-        self._watchdog_s = None
-        self._watchdog_due = None  # when the watchdog resets the board
-        self._reboots_at = None  # when the board starts again after a reset
-        self._started_at = 0.0
+        self._watchdog_us = NEVER  # its timeout
+        self._watchdog_due = NEVER  # when the watchdog resets the board
+        self._reboots_at = NEVER  # when the board starts again after a reset
+        self._wakes_at = NEVER  # when it is the process's turn
+        self._interrupts_at = NEVER  # when a pending Ctrl-C is raised at the latest
+        self._started_at = 0
         self.plug()
 
     def plug(self):
@@ -82,7 +102,7 @@ class VirtualBoard:
         tty.setraw(terminal)
         modes = termios.tcgetattr(terminal)
         modes[3] |= termios.ISIG  # the REPL clears this while it reads: see _runs()
-        modes[6][termios.VQUIT] = modes[6][termios.VSUSP] = _NO_KEY
+        modes[6][termios.VINTR] = modes[6][termios.VQUIT] = modes[6][termios.VSUSP] = _NO_KEY
         termios.tcsetattr(terminal, termios.TCSANOW, modes)
         settings = {
             "image": str(self.image),
@@ -102,33 +122,43 @@ class VirtualBoard:
                 os.write(self._terminal, _CTRL_A)
         path = self._directory / "settings.json"
         path.write_text(json.dumps(settings))
+        self._channel, channel = (end.detach() for end in socket.socketpair())
+        self._polled = select.epoll()  # the process registers the files that it waits for
+        shared = channel, self._polled.fileno()
+        launcher = image.HERE / "run_board.py", library(), *shared, self.modules
+        arguments = "-X", _HEAP, "-i", "-c", _START, path
         self.process = subprocess.Popen(
-            micropython("-X", _HEAP, "-i", "-c", _START, path, modules=self.modules),
+            [sys.executable, "-I", "-S", *map(str, launcher + arguments)],
             stdin=terminal,
             stdout=terminal,
             stderr=terminal,
-            pass_fds=(supervisor,),
+            pass_fds=(supervisor, *shared),
             env=os.environ | image.ENVIRONMENT,
             process_group=0,
         )
-        os.close(supervisor)
-        os.close(terminal)
-        for end in (self._messages, self._terminal):
+        for end in (supervisor, terminal, channel):
+            os.close(end)
+        self._output = select.poll()
+        # The channel comes first, so a poll that reports a WAIT also reports all output before it.
+        for end in (self._channel, self._terminal, self._messages):
             os.set_blocking(end, False)
-        self._air.call("watch", self.process.pid)
+            self._output.register(end, select.POLLIN)
         self.state = "on"
         self.boots += 1
         self._unread = b""
         self._can_interrupt = False
-        self._started_at = time.monotonic()
+        self._is_booting = True
+        self._started_at = self._wakes_at = self._clock.now_us
         if cause != "soft":  # a soft reset does not stop the watchdog
-            self._watchdog_s = None
+            self._watchdog_us = NEVER
         self._feed()
 
     def end(self, state="off"):
         """Kill the process, and switch off its radio."""
         self.state = state
-        self._watchdog_due = self._reboots_at = None
+        self._watchdog_due = self._reboots_at = self._wakes_at = self._interrupts_at = NEVER
+        self._timers = {}
+        self._typed = b""
         if state == "off":
             self.pins = {}
         process, self.process = self.process, None
@@ -137,64 +167,101 @@ class VirtualBoard:
         process.kill()
         process.wait()
         self._listen()
-        os.close(self._messages)
-        os.close(self._terminal)
-        self._air.call("drop", process.pid, self.mac)
+        for end in (self._messages, self._terminal, self._channel):
+            os.close(end)
+        self._polled.close()
+        self._air.call("switch_off", self.mac)
 
     def type(self, text):
-        """Send input to the board, or interrupt it on Ctrl-C. Return False if it is not reading."""
-        self._receive()  # updates _can_interrupt
-        if self.process is None:
-            return True  # it has just exited
-        if _CTRL_C in text and self._can_interrupt and self._interrupt(_INTERRUPT_WAIT):
-            text = text.replace(_CTRL_C, b"")
+        """Send input to the board at its next turn. Ctrl-C interrupts running code."""
+        if self.process is not None:
+            self._typed += text
+            self._wakes_at = self._clock.now_us
+
+    def waits_for(self):
+        """See rigs.clock.Task."""
+        due_us = min(self._wakes_at, self._watchdog_due, self._reboots_at)
+        if self.port.has_output():
+            due_us = min(due_us, self._clock.now_us + _RETRY_US)
+        files = [self.port] if self.port.may_have_input() else []
+        return due_us, files if self.process is None else [*files, self._channel, self._polled]
+
+    def run(self):
+        """Check the watchdog, reboot after a reset, and give the process a turn."""
+        if self._watchdog_due <= self._clock.now_us:
+            with open(self.log, "a") as log:
+                log.write("Task watchdog got triggered.\n")
+            self._reset("wdt")
+        if self._reboots_at <= self._clock.now_us:
+            self._reboots_at = NEVER
+            self.start(self._cause)
+        self.type(self.port.read())
+        if self.port.has_output():
+            self.port.write(b"")
+        if self.process is not None:
+            self._take_turn()
+        # Loading the interpreter and the fakes is not charged, as a chip does neither.
+        while self.process is not None and self._is_booting and self._is_computing:
+            self._take_turn()
+
+    def _take_turn(self):
+        """Let the process run until it waits again, or ends."""
+        is_interrupted = self._forward_input()
         try:
-            return os.write(self._terminal, text) == len(text)
+            os.write(self._channel, WAKE.pack(self._clock.now_us, *self._ring(), is_interrupted))
         except OSError:
+            pass  # it has exited, which is noticed below
+        request = None
+        while request is None:
+            ready = dict(self._output.poll())
+            if self._terminal in ready:
+                self._listen()
+            if self._messages in ready:
+                self._receive()
+            if self.process is None:
+                return
+            if self._channel in ready:
+                request = _read(self._channel)
+        if not request:
+            self.end("dead")
+            return
+        due_us, self._is_computing = WAIT.unpack(request)
+        self._wakes_at = min([due_us, *(timer.due_us for timer in self._timers.values())])
+        if (self._typed or self._interrupts_at != NEVER) and not self._is_computing:
+            self._wakes_at = min(self._wakes_at, self._clock.now_us + _RETRY_US)
+
+    def _forward_input(self):
+        """Write typed input to the terminal. Return True if Ctrl-C is to be raised now."""
+        if self._is_booting or not self._typed and self._interrupts_at == NEVER:
             return False
+        now_us = self._clock.now_us
+        if not (self._can_interrupt and self._runs()):
+            self._interrupts_at = NEVER
+        elif _CTRL_C in self._typed:
+            self._interrupts_at = min(self._interrupts_at, now_us + _INTERRUPT_US)
+        is_interrupted = self._interrupts_at != NEVER
+        if is_interrupted:
+            if self._is_computing and now_us < self._interrupts_at:
+                return False
+            self._interrupts_at = NEVER
+            self._typed = self._typed.replace(_CTRL_C, b"")
+        try:
+            self._typed = self._typed[os.write(self._terminal, self._typed) :]
+        except OSError:
+            pass  # the terminal is full
+        return is_interrupted
 
     def _runs(self):
         """Return whether code is running, as opposed to the REPL waiting for input."""
         return termios.tcgetattr(self._terminal)[3] & termios.ISIG
 
-    def _interrupt(self, wait_s):
-        """Raise KeyboardInterrupt on the board, preferably while it sleeps.
-
-        The fakes are written in Python, so an interrupt could tear a call that is atomic on a chip.
-        That cannot happen during a sleep. Return False if the code has finished in the meantime.
-        """
-        assert self.process is not None
-        sleeps, used_s = _work(self.process.pid)
-        end_s = used_s + wait_s
-        while self._runs() and not sleeps and used_s < end_s:
-            time.sleep(0.0001)
-            sleeps, used_s = _work(self.process.pid)
-        if not self._runs():
-            return False
-        self.process.send_signal(signal.SIGUSR2)  # see rigs/run_micropython.py
-        return True
-
-    def ends(self):
-        """Return the files to select on. When one is readable, call `serve`."""
-        ends = [self.port] if self.port.is_open() else []
-        return ends if self.process is None else [*ends, self._messages, self._terminal]
-
-    def serve(self):
-        """Forward console input and output, check the watchdog, and reboot after a reset."""
-        typed = self.port.read()
-        if typed:
-            self.type(typed)
-        self.port.write(b"")
-        if self.process is not None:
-            self._listen()
-            self._receive()
-        if _is_past(self._watchdog_due):
-            with open(self.log, "a") as log:
-                log.write("Task watchdog got triggered.\n")
-            self._reset("wdt")
-        if _is_past(self._reboots_at):
-            self._reboots_at = None
-            self.start(self._cause)
+    def _ring(self):
+        """Return the call of one timer that has expired, or (0, 0)."""
+        for number, timer in self._timers.items():
+            if timer.due_us <= self._clock.now_us:
+                self._timers[number] = timer._replace(due_us=timer.due_us + timer.period_us)
+                return timer.call
+        return 0, 0
 
     def _listen(self):
         """Copy the board's output to its log and its serial port."""
@@ -207,7 +274,7 @@ class VirtualBoard:
 
     def _receive(self):
         """Handle the messages of the fake chip."""
-        chunk = None if self.process is None else _read(self._messages)
+        chunk = _read(self._messages)
         if chunk is None:
             return
         if not chunk:
@@ -217,13 +284,20 @@ class VirtualBoard:
         for line in lines:
             message = json.loads(line)
             if "wdt" in message:
-                self._watchdog_s = message["wdt"] / 1000
+                self._watchdog_us = 1000 * message["wdt"]
                 self._feed()
             elif "interrupts" in message:
                 self._can_interrupt = message["interrupts"]
+                self._is_booting = False
             elif "ctrl_c" in message:
-                if self._can_interrupt:
-                    self._interrupt(_SCHEDULED_WAIT)
+                self._interrupts_at = min(self._interrupts_at, self._clock.now_us + _SCHEDULED_US)
+            elif "timer" in message:
+                period_us = 1000 * max(1, message["ms"])
+                self._timers[message["timer"]] = _Timer(
+                    self._clock.now_us + period_us,
+                    period_us if message["is_periodic"] else NEVER,
+                    message["call"],
+                )
             elif "level" in message:
                 self.pins[message["pin"]] = message["level"]
             elif "reset" in message:
@@ -232,16 +306,16 @@ class VirtualBoard:
                 return
 
     def _feed(self):
-        self._watchdog_due = self._watchdog_s and time.monotonic() + self._watchdog_s
+        self._watchdog_due = self._clock.now_us + self._watchdog_us
 
     def _reset(self, cause, asleep_ms=0):
-        """Kill the process, and schedule a reboot after the deep sleep or REBOOT_PAUSE."""
+        """Kill the process, and schedule a reboot after the deep sleep or _REBOOT_US."""
         self.end("on")
         if cause == "deepsleep":
             self.pins = {}
         self._cause = cause
-        wakes_at = time.monotonic() + asleep_ms / 1000
-        self._reboots_at = max(wakes_at, self._started_at + REBOOT_PAUSE)
+        wakes_at = self._clock.now_us + 1000 * asleep_ms
+        self._reboots_at = max(wakes_at, self._started_at + _REBOOT_US)
 
 
 def _read(end):
@@ -252,16 +326,3 @@ def _read(end):
         return None
     except OSError:  # a terminal whose other end is closed
         return b""
-
-
-def _is_past(due):
-    return due is not None and due <= time.monotonic()
-
-
-def _work(pid):
-    """Return (whether the process is sleeping, its CPU time in seconds)."""
-    try:
-        stat = Path("/proc/%d/stat" % pid).read_text().rpartition(")")[2].split()
-    except OSError:
-        return True, 0  # /proc exists only on Linux
-    return stat[0] == "S", (int(stat[11]) + int(stat[12])) / os.sysconf("SC_CLK_TCK")

@@ -12,22 +12,23 @@ from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import BoardError
 from raftnow.tools.cli import main as cli
+from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
 
-class BackgroundWriter(threading.Thread):
+class BackgroundWriter(Thread):
     """A client that writes continuously, and is never handed the new secret directly."""
 
     def __init__(self, cluster):
-        super().__init__()
+        super().__init__(target=self._write)
         self._cluster = cluster
         self._over = threading.Event()
         self.written = []  # the time of each commit
 
-    def run(self):
+    def _write(self):
         with Link.to(self._cluster) as link:
             while not self._over.is_set():
                 try:
@@ -36,6 +37,7 @@ class BackgroundWriter(threading.Thread):
                     continue
                 if command.state == "committed":
                     self.written.append(time.monotonic())
+                time.sleep(0.05)
 
     def __enter__(self):
         self.start()

@@ -4,9 +4,6 @@ import hashlib
 import os
 import pty
 import select
-import signal
-import subprocess
-import sys
 import threading
 import tty
 from pathlib import Path
@@ -16,13 +13,13 @@ import pytest
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.boards import serial
 from raftnow.tools.boards.serial import BoardError, SerialBoard
-from raftnow.tools.build import modules, start_files
+from raftnow.tools.build import ROOT, modules, start_files
+from rigs.clock import Thread, run_python, simulated_time
 from rigs.virtual.boards import PROMPT, VirtualBoards
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
-MPREMOTE = Path(sys.executable).parent / "mpremote"
 UP = "node 1, up"
 
 
@@ -37,12 +34,7 @@ def boards(tmp_path_factory):
 
 
 def mpremote(boards, *words):
-    return subprocess.run(
-        [MPREMOTE, "connect", boards.port("board"), *words],
-        capture_output=True,
-        text=True,
-        timeout=WAIT_S,
-    )
+    return run_python("mpremote", "connect", boards.port("board"), *words, cwd=ROOT)
 
 
 def test_mpremote_can_soft_reset_and_hard_reset(boards):
@@ -146,15 +138,16 @@ def test_late_responses_to_an_earlier_attempt_are_discarded(boards, monkeypatch)
     monkeypatch.setattr(serial, "_ATTEMPTS", (False,))
     monkeypatch.setattr(serial, "_STOPPED_S", 0)
     with SerialBoard(boards.port("board")) as board:
-        board.run("")
+        board.run("import time; from micropython import kbd_intr")
+        board._transport.exec_raw_no_follow(
+            "kbd_intr(-1); time.sleep(1); kbd_intr(3)"
+        )  # it is slow
         board._is_stopped = False
-        pid = boards.pid("board")
-        os.kill(pid, signal.SIGSTOP)  # simulate a slow board
         board._transport.serial.write(b"\r\x01")
-        threading.Timer(1, os.kill, (pid, signal.SIGCONT)).start()
         assert board.run("print(1 + 1)") == "2\n"
 
 
+@simulated_time()
 def test_blank_chip_is_probed_only_once():
     """Its ROM reports that there is no bootable image."""
     chip, port = pty.openpty()
@@ -167,7 +160,7 @@ def test_blank_chip_is_probed_only_once():
                 received.append(os.read(chip, 100))
                 os.write(chip, b"invalid header: 0xffffffff\r\n")
 
-    rom = threading.Thread(target=start)
+    rom = Thread(target=start)
     rom.start()
     try:
         with pytest.raises(serial.NotRunning, match="no firmware on the board"):

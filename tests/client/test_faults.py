@@ -1,7 +1,6 @@
 """Fault injection: the syntax, and that nodes clear faults on their own."""
 
-import subprocess
-import sys
+import os
 
 import pytest
 from typer.testing import CliRunner
@@ -9,6 +8,7 @@ from typer.testing import CliRunner
 from raftnow.host_ui.client.faults import KINDS, Fault, FaultError, FaultInjector, parse
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.cli import main as cli
+from rigs.clock import run_python
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import WAIT_S
 
@@ -137,12 +137,13 @@ with Link.to(ClusterConfig.load(sys.argv[1])) as link:
 
 @pytest.mark.slow
 @pytest.mark.needs("micropython")
-def test_a_mute_leader_is_replaced_and_recovers_without_the_client():
+def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
     with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
         old = link.wait_leader(WAIT_S)
         path = str(running.boards.directory / "cluster.toml")
-        command = [sys.executable, "-c", GONE, path, "mute %d for 2 s" % old]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S)
+        (tmp_path / "gone.py").write_text(GONE)
+        environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+        done = run_python("gone", path, "mute %d for 2 s" % old, env=environment)
         assert done.stdout == "node %d: done\n" % old, done.stderr
         assert link.wait_leader(WAIT_S, other_than=old) != old
         seen = link.client.nodes[old]

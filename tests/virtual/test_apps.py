@@ -13,8 +13,7 @@ from raftnow.tools.build import ROOT, modules, start_files
 from rigs.virtual.cluster import VirtualCluster
 from tests import app_endings
 from tests.documents import python_files
-from tests.virtual.test_virtual_boards import eventually
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -88,14 +87,14 @@ def test_only_the_holder_of_the_lock_switches_the_output():
             holders[:] = [node for node in nodes if running.now(node) == "1"]
             return len(holders) == 1 and holders[0] in candidates
 
-        eventually(lambda: has_one_holder(nodes))
+        wait_until(lambda: has_one_holder(nodes))
         [first] = holders
         running.boards.air.partition([[running.board(first)]])
         rest = [node for node in nodes if node != first]
-        eventually(lambda: has_one_holder(rest))
+        wait_until(lambda: has_one_holder(rest))
         [lone] = holders
         running.boards.kill(running.board(next(node for node in rest if node != lone)))
-        eventually(lambda: running.now(lone) == "0")
+        wait_until(lambda: running.now(lone) == "0")
 
 
 def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
@@ -111,14 +110,14 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
             return [running.boards.level(running.board(node), 2) for node in (1, 2, 3)]
 
         leader = running.leader()
-        eventually(lambda: lamps() == [1, 1, 1])
+        wait_until(lambda: lamps() == [1, 1, 1])
         running.boards.kill(running.board(leader))
         left = [int(node != leader) for node in (1, 2, 3)]
         with running.link() as link:
             link.wait_leader(WAIT_S, other_than=leader)
             assert lamps() == left
             link.set(link.leader(), "lamp", 0, WAIT_S)
-        eventually(lambda: lamps() == [0, 0, 0])
+        wait_until(lambda: lamps() == [0, 0, 0])
 
 
 def test_standby_resumes_measuring_when_the_active_node_fails():
@@ -127,12 +126,12 @@ def test_standby_resumes_measuring_when_the_active_node_fails():
         source + REPORTS % "now = await cluster.get('measurements', 0, stale=True)"
     ) as running:
         nodes = running.cluster.nodes
-        eventually(lambda: all(int(running.now(node) or 0) >= 3 for node in nodes))
+        wait_until(lambda: all(int(running.now(node) or 0) >= 3 for node in nodes))
         active = next(node for node in nodes if "measuring" in running.console(node))
         other = next(node for node in nodes if node != active)
         running.boards.kill(running.board(active))
         before = int(running.now(other))
-        eventually(lambda: int(running.now(other)) >= before + 5)
+        wait_until(lambda: int(running.now(other)) >= before + 5)
 
 
 def test_all_nodes_blink_in_sync_including_a_restarted_one():
@@ -145,11 +144,11 @@ def test_all_nodes_blink_in_sync_including_a_restarted_one():
             printed = {running.now(node) for node in nodes}
             return len(printed) == 1 and None not in printed
 
-        eventually(is_in_step)
+        wait_until(is_in_step)
         halves = int(running.now(other))
         running.boards.restart(running.board(other))  # its local clock restarts
-        eventually(lambda: running.boots()[other - 1] == 2)
-        eventually(lambda: int(running.now(other)) > halves and is_in_step())
+        wait_until(lambda: running.boots()[other - 1] == 2)
+        wait_until(lambda: int(running.now(other)) > halves and is_in_step())
 
 
 def test_sleeping_node_sees_values_written_during_its_sleep():
@@ -173,7 +172,7 @@ def test_house_example_brings_every_room_to_the_target():
         leader = link.wait_leader(WAIT_S)
         assert link.set(leader, "goal", 21, WAIT_S).state == "committed"
         house = {"goal": 21, "room 1": 21, "room 2": 21, "room 3": 21}
-        eventually(
+        wait_until(
             lambda: house.items() <= link.read(link.wait_leader(WAIT_S), WAIT_S).values.items()
         )
 
@@ -435,7 +434,7 @@ def test_app_that_leaks_the_memory_of_wifi_is_disabled():
         leader = link.wait_leader(WAIT_S)
         link.set(leader, 0, leader, WAIT_S)
         running.wait_for(leader, "it is disabled until the next boot")
-        eventually(lambda: running.boots()[leader - 1] == 2)
+        wait_until(lambda: running.boots()[leader - 1] == 2)
         running.commits(leader, 1, 5)
         assert running.boots()[leader - 1] == 2
 
@@ -512,5 +511,5 @@ async def main(cluster):
 """
     with VirtualCluster("slow-step", nodes=1, app=source) as running:
         log = running.boards.log(running.board(1))
-        eventually(lambda: re.search("VERDICT|blocked", log.read_text()))
+        wait_until(lambda: re.search("VERDICT|blocked", log.read_text()))
         assert "VERDICT" in log.read_text()

@@ -21,7 +21,7 @@ from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.memory_flash import MemoryFlash
 from rigs.virtual import nor
 from rigs.virtual.cluster import VirtualCluster
-from tests.waiting import WAIT_S
+from tests.waiting import REAL_WAIT_S, WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -45,11 +45,9 @@ def link(demo):
 
 
 def committed(link, node, index, value):
-    for _ in range(4):
-        command = link.set(node, index, value, WAIT_S)
-        if command.state == "committed":
-            return command
-    raise AssertionError(command.text)
+    command = link.set(node, index, value, WAIT_S)
+    assert command.state == "committed", command.text
+    return command
 
 
 def wait_equal(link, demo, values):
@@ -216,7 +214,7 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
             cwd=ROOT,
             capture_output=True,
             text=True,
-            timeout=WAIT_S,
+            timeout=REAL_WAIT_S,
         )
     assert done.returncode == 1
     assert done.stderr == (
@@ -238,7 +236,7 @@ def test_the_demo_without_a_screen_prints_lines_and_leaves_no_process():
     )
     assert any("leads term" in line for line in demo.stdout)
     demo.send_signal(signal.SIGINT)
-    _, complaints = demo.communicate(timeout=WAIT_S)
+    _, complaints = demo.communicate(timeout=REAL_WAIT_S)
     assert demo.returncode == 0 and "Traceback" not in complaints, complaints
     mine = subprocess.run(["ps", "-eo", "args"], capture_output=True, text=True).stdout
     assert "virtual/demo" not in mine

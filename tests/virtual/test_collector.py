@@ -16,6 +16,7 @@ from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import ADMIN_REQUEST, APPEND
 from raftnow.tools.build import modules, start_files
+from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster, free_port
 from tests.waiting import WAIT_S
 
@@ -55,11 +56,8 @@ def reach(demo, port, host="127.0.0.1"):
 
 
 def write(link, value):
-    for _ in range(5):
-        command = link.set(link.wait_leader(WAIT_S), 0, value, WAIT_S)
-        if command.state == "committed":
-            return
-    raise AssertionError(command.text)
+    command = link.set(link.wait_leader(WAIT_S), 0, value, WAIT_S)
+    assert command.state == "committed", command.text
 
 
 def test_a_collector_is_found_without_an_address(demo, link):
@@ -96,11 +94,16 @@ def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
     demo, link, monkeypatch
 ):
     monkeypatch.delattr(bridge.serial.Serial, "fileno")  # there is none on Windows
+    monkeypatch.setattr(bridge, "_WAIT_S", 0)  # a socket's timeout is in real time
     add_collector(demo, "usb", "serial")
     port, recorded, stop = free_port(), [], threading.Event()
     path = str(demo.boards.directory / "usb" / "port")
-    serve = lambda: bridge.run(path, "127.0.0.1", port, recorded.append, stop.is_set)  # noqa: E731
-    thread = threading.Thread(target=serve)
+
+    def is_stopped():
+        time.sleep(0.005)
+        return stop.is_set()
+
+    thread = Thread(target=bridge.run, args=(path, "127.0.0.1", port, recorded.append, is_stopped))
     thread.start()
     try:
         with reach(demo, port) as by_serial:

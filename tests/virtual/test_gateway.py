@@ -8,7 +8,7 @@ from raftnow.raft.message import STALE
 from raftnow.tools.boards import status
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.mqtt import Mosquitto, MqttUser, until
-from tests.waiting import WAIT_S
+from tests.waiting import REAL_WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "broker")]
 
@@ -31,16 +31,18 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         assert user.last("online") == "online"
         user.want("lamp", "ON")
         user.until(lambda: user.last("store/lamp") == "ON")
-        assert link.set(None, 2, 34, WAIT_S).state == "committed"
+        assert link.set(None, 2, 34, REAL_WAIT_S).state == "committed"
         user.until(lambda: user.last("store/2") == "34")
 
-        active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
+        active = link.read(
+            link.wait_leader(REAL_WAIT_S), REAL_WAIT_S, STALE, GATEWAY_STATUS
+        ).values[0]
         running.kill(active)
         user.want("lamp", "OFF")
         user.until(lambda: user.last("store/lamp") == "OFF")
         assert "offline" not in user.told["online"]
         found = status.collect(running.cluster)
-        assert found["gateway"]["active"] != active and found["gateway"]["since_s"] < WAIT_S
+        assert found["gateway"]["active"] != active and found["gateway"]["since_s"] < REAL_WAIT_S
         assert "is the gateway to 127.0.0.1" in "\n".join(status.lines(found))
 
         broker.kill()

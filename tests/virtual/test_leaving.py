@@ -12,7 +12,7 @@ from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
-TTL_S = 60  # so that a busy host does not cost a holder its lock
+TTL_S = 60  # so that no lock expires during a test
 LATE = "did not leave the lock 'pump' in time"
 STOPPED = "stopped from the keyboard"
 
@@ -33,9 +33,10 @@ class Pumps(VirtualCluster):
         return [name for name in names if self.boards.level(name, OUTPUT)]
 
     def command(self, *words: str) -> None:
-        """Repeat a `raftnow` command until it succeeds."""
+        """Run a `raftnow` command, which must succeed."""
         words += "--cluster", str(self.boards.directory / "cluster.toml")
-        wait_until(lambda: CliRunner().invoke(app, words).exit_code == 0)
+        done = CliRunner().invoke(app, words)
+        assert done.exit_code == 0, done.output
 
     def console_after_restart(self, name: str = "node1") -> str:
         """Wait until the board has restarted and switched its output on again."""

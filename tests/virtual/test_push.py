@@ -1,7 +1,6 @@
 """`raftnow app` on virtual boards: pushing an app by radio, running it, and rolling it back."""
 
 import re
-import threading
 from hashlib import sha256
 
 import pytest
@@ -16,9 +15,9 @@ from raftnow.tools.boards.apps import PackedApp
 from raftnow.tools.boards.apps import push as send
 from raftnow.tools.cli import apps
 from raftnow.tools.cli.main import app
+from rigs.clock import call_later
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
-from tests.virtual.test_virtual_boards import eventually
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -114,14 +113,14 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
         failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, output))
         assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, output
         why = r"the new app failed \(example\.py %s.*\), so the nodes went back to example.py"
-        eventually(lambda why=why % error: re.search(why, site.run("app")[1]))
+        wait_until(lambda why=why % error: re.search(why, site.run("app")[1]))
     begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
-    eventually(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
+    wait_until(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
     code, output = site.push(BLOCKS_ON_ONE)
     assert code == 1 and len(re.findall(r"node \d  house\.py  for", output)) == 3, output
     assert re.search(r"rooms\.py line \d blocked this node for a second and was stopped", output)
     site.boards.restart(site.board(3))
-    eventually(lambda: site.consoles()[2].count("WARM") == 2)
+    wait_until(lambda: site.consoles()[2].count("WARM") == 2)
     code, output = site.run("app", "back")
     assert code == 0 and output.count("example.py  for") == 3, output
     assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
@@ -133,14 +132,14 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     site.push(FILLS)
-    eventually(lambda: all("FULL" in one for one in site.consoles()))
+    wait_until(lambda: all("FULL" in one for one in site.consoles()))
     assert all("NVS_NOT_ENOUGH_SPACE" in one for one in site.consoles())
     output = site.run("app")[1]
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, output), output
     code, output = site.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
     assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
-    eventually(lambda: all("BEGINS" in one for one in site.consoles()))
+    wait_until(lambda: all("BEGINS" in one for one in site.consoles()))
 
 
 def test_app_that_blocks_on_shutdown_is_not_blamed_on_its_successor(site):
@@ -171,7 +170,7 @@ def test_no_app_disables_a_node_permanently(site):
                 output and (output.name, output.desired_app == bad.number) for output in found
             } == {("example.py", False)}
 
-        eventually(is_back)
+        wait_until(is_back)
     assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [5, 5, 5]
 
 
@@ -186,7 +185,7 @@ def test_push_succeeds_after_the_client_or_collector_died_in_an_earlier_one(site
 
     def switched_off(patch):
         site.boards.kill(COLLECTOR)
-        threading.Timer(2, site.boards.start, [COLLECTOR]).start()
+        call_later(2, site.boards.start, COLLECTOR)
 
     moments = [(APP_CHUNK, 1), (APP_CHUNK, 5), (APP_CHUNK, 7), (ADMIN_REQUEST, 1)]
     for number, (kind, count) in enumerate(moments):

@@ -4,6 +4,7 @@ import itertools
 import os
 import socket
 import threading
+import time
 from collections import Counter
 from contextlib import contextmanager
 
@@ -14,6 +15,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import EVERYONE, STALE
 from raftnow.tools.build import modules
 from raftnow.tools.sim.air import airtime_us
+from rigs.clock import Thread
 from rigs.virtual import airlink
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
@@ -155,12 +157,12 @@ def foreign(boards, frames, pause_s=0.02):
                 air.send(airlink.pack_state(mac, 1, airlink.RADIO))
                 air.send(airlink.pack_send(mac, 0, frame))
                 sent[frame] += 1
-                is_over = over.wait(pause_s)
+                time.sleep(pause_s)
                 air.send(airlink.pack_state(mac, 1, 0))  # radio off, or it would receive
-                if is_over:
+                if over.is_set():
                     return
 
-    player = threading.Thread(target=play)
+    player = Thread(target=play)
     player.start()
     try:
         yield sent
@@ -194,8 +196,8 @@ def test_a_foreign_board_at_full_rate_does_no_harm_and_is_counted():
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
             with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003) as sent:
-                written = [link.set(before[1], 0, value, WAIT_S).state for value in range(60)]
-            assert link.client.leader == before and written.count("committed") > 10
+                written = [link.set(before[1], 0, value, WAIT_S).state for value in range(100)]
+            assert link.client.leader == before and set(written) == {"committed"}
             for node in demo.cluster.nodes:
                 counts = link.read(node, 10, STALE, COUNTS).values
                 lost = counts["buffer lost"] + counts["buffer full"]

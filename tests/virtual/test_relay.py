@@ -5,7 +5,7 @@ from typer.testing import CliRunner
 
 from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
-from tests.virtual.test_virtual_boards import eventually
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -30,7 +30,8 @@ def test_far_board_joins_receives_an_app_and_writes(tmp_path):
     with VirtualCluster("test-relay", nodes=3, voters=1, groups=groups) as site:
         boards = site.boards
         words = ["--cluster", str(boards.directory / "cluster.toml")]
-        eventually(lambda: "via node 2" in CliRunner().invoke(app, ["status", *words]).output)
+        wait_until(lambda: "via node 2" in CliRunner().invoke(app, ["status", *words]).output)
         push = ["app", "push", str(tmp_path / "far.py"), *words]
-        eventually(lambda: CliRunner().invoke(app, push).exit_code == 0)
+        done = CliRunner().invoke(app, push)
+        assert done.exit_code == 0, done.output
         boards.wait_for("node3", "WROTE")

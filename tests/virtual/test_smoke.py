@@ -47,15 +47,12 @@ def lost_writes(root: Path) -> list[int]:
 
 def write(link: Link, keys: range) -> None:
     for key in keys:
-        # A busy host may starve the nodes into an election. Repeating a `set` is harmless.
-        assert any(link.set(None, key, 1000 + key, WAIT_S).state == DONE for _ in range(10))
+        assert link.set(None, key, 1000 + key, WAIT_S).state == DONE
 
 
 def missing(link: Link, node: int) -> int:
     """Return how many writes a linearizable read through `node` lacks."""
-    for _ in range(10):
-        link.wait_leader(WAIT_S)
-        values = link.read(node, WAIT_S).values
-        if values is not None:
-            return sum(values.get(str(key)) != 1000 + key for key in range(WRITES))
-    pytest.fail("node %d does not answer" % node)
+    link.wait_leader(WAIT_S)
+    reading = link.read(node, WAIT_S)
+    assert reading.values is not None, reading.reason
+    return sum(reading.values.get(str(key)) != 1000 + key for key in range(WRITES))

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import threading
 import time
 from pathlib import Path
 
@@ -18,7 +17,7 @@ from raftnow.tools.build import ROOT
 from rigs.virtual import image, nor
 from rigs.virtual.boards import VirtualBoardError, VirtualBoards
 from tests.virtual.test_fakes import HEAP_RATIO
-from tests.waiting import WAIT_S
+from tests.waiting import REAL_WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
 
@@ -36,13 +35,6 @@ e.add_peer(b"\\xff" * 6)
 def boards(tmp_path):
     with VirtualBoards(tmp_path, seed=1) as boards:
         yield boards
-
-
-def eventually(condition, timeout_s=WAIT_S):
-    end = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < end, "timed out waiting for the condition"
-        time.sleep(0.01)
 
 
 def alive(pid):
@@ -180,15 +172,50 @@ while True:
 
 
 def test_a_board_that_starts_slowly_is_interrupted_when_it_sleeps(boards):
-    main = "import time\nprint('begins')\nfor _ in range(300000): bytearray(100)\ntime.sleep(99)\n"
+    main = "import time\nprint('begins')\nwhile time.ticks_ms() < 200: pass\ntime.sleep(99)\n"
     boards.add("board", files={"main.py": main})
     boards.start("board")
     boards.wait_for("board", "begins")
-    pid = boards.pid("board")
-    os.kill(pid, signal.SIGSTOP)  # a busy host
-    threading.Timer(2.5, os.kill, (pid, signal.SIGCONT)).start()
     boards.type("board", "\x03")
-    assert "line 4" in boards.wait_for("board", ">>> ")
+    assert '"main.py", line 4' in boards.wait_for("board", ">>> ")
+
+
+def test_a_board_that_the_host_does_not_run_misses_no_deadline(boards):
+    main = """
+import asyncio, machine, time
+async def main():
+    watchdog = machine.WDT(timeout=100)
+    print("begins")
+    for _ in range(20):
+        await asyncio.sleep_ms(50)
+        watchdog.feed()
+    print("ends")
+asyncio.run(main())
+"""
+    boards.add("board", files={"main.py": main})
+    boards.start("board")
+    boards.wait_for("board", "begins")
+    began_s = time.monotonic()
+    os.kill(boards.pid("board"), signal.SIGSTOP)
+    with subprocess.Popen("sleep 0.3; kill -CONT %d" % boards.pid("board"), shell=True):
+        assert "watchdog" not in boards.wait_for("board", "ends")
+    assert time.monotonic() - began_s == pytest.approx(1, abs=0.1)
+
+
+def test_timers_and_the_watchdog_reach_a_board_that_never_waits(boards):
+    """The watchdog does so even inside a timer's callback."""
+    main = """
+import machine
+def spin(timer):
+    print("rings")
+    while True: pass
+machine.WDT(timeout=300)
+machine.Timer(0, period=100, callback=spin)
+while True: pass
+"""
+    boards.add("board", files={"main.py": main})
+    boards.start("board")
+    boards.wait_for("board", "rings\nTask watchdog got triggered", 1)
 
 
 def test_an_interrupt_during_garbage_collection_leaves_the_heap_usable(boards):
@@ -235,7 +262,8 @@ def test_board_whose_process_exits_is_marked_dead(boards):
     boards.start("board")
     boards.wait_for("board", ">>> ")
     os.kill(boards.pid("board"), signal.SIGSEGV)
-    eventually(lambda: boards.state("board") == "dead")
+    os.waitid(os.P_PID, boards.pid("board"), os.WEXITED | os.WNOWAIT)
+    wait_until(lambda: boards.state("board") == "dead")
     boards.start("board")
     assert boards.state("board") == "on"
 
@@ -254,14 +282,9 @@ def radio_boards(boards, n):
 def check_received(boards, sender, message, *by):
     """Check that exactly the boards in `by` receive a broadcast from `sender`."""
     boards.ask(sender, "e.send(b'\\xff' * 6, %r)" % message)
-
-    def receives(name):
-        return repr(message) in boards.ask(name, "e.recv(0)")
-
-    for name in by:
-        eventually(lambda name=name: receives(name))
-    time.sleep(0 if by else 0.1)
-    assert not any(receives(name) for name in boards.names if name not in by)
+    assert {name for name in boards.names if repr(message) in boards.ask(name, "e.recv(0)")} == {
+        *by
+    }
 
 
 def test_frames_are_delivered_only_within_a_partition(boards):
@@ -285,15 +308,16 @@ def test_frames_are_delivered_only_within_a_partition(boards):
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGINT, None])
 def test_boards_exit_with_their_parent_process(tmp_path, ending):
     program = """
-import sys, time
+import signal, time
 from rigs.virtual.boards import VirtualBoards
 boards = VirtualBoards(%r)
 for name in ("busy", "idle"):
     boards.add(name, files={"main.py": "while True: pass" if name == "busy" else ""})
 boards.start_all()
-print(boards.air.pid, *[boards.pid(name) for name in boards.names], flush=True)
+time.sleep(0.1)
+print(*[boards.pid(name) for name in boards.names], flush=True)
 if %r:
-    time.sleep(60)
+    signal.pause()
 """
     parent = subprocess.Popen(
         [sys.executable, "-c", program % (str(tmp_path), ending is not None)],
@@ -303,12 +327,12 @@ if %r:
     )
     pids = [int(pid) for pid in parent.stdout.readline().split()]
     try:
-        assert len(pids) == 3
+        assert len(pids) == 2
         if ending is not None:
             assert all(alive(pid) for pid in pids)
             parent.send_signal(ending)
-        parent.wait(20)
-        eventually(lambda: not any(alive(pid) for pid in pids))
+        parent.wait(REAL_WAIT_S)
+        wait_until(lambda: not any(alive(pid) for pid in pids), REAL_WAIT_S)
     finally:
         parent.stdout.close()
         for pid in filter(alive, pids):

@@ -1,7 +1,6 @@
 """The web installer, which turns boards on USB into a cluster."""
 
 import contextlib
-import re
 import zipfile
 
 import pytest
@@ -12,7 +11,7 @@ from rigs.docs import demo_page, install_page
 from rigs.virtual.boards import VirtualBoards
 from tests import flash_bench
 from tests.flash_bench import Bench
-from tests.waiting import wait_until
+from tests.waiting import REAL_WAIT_S, wait_until
 from tests.web_ui.browser import served
 from tests.web_ui.web_serial import OWN_USB, WebSerial
 
@@ -48,7 +47,7 @@ def folder(tmp_path_factory):
 def bench(request, folder, tmp_path):
     """Yield blank boards: three, unless the test's parameter gives another count."""
     path = folder / "install" / "images"
-    with VirtualBoards(tmp_path / "boards", seed=1) as boards:
+    with VirtualBoards(tmp_path / "boards", seed=1, real_time=True) as boards:
         with Bench(boards, getattr(request, "param", 3), path / "official-esp32.bin") as bench:
             (path / "raftnow-esp32.bin").write_bytes(bench.firmware_image().data)
             yield bench
@@ -78,7 +77,7 @@ def save(page, path):
     download.value.save_as(path)
 
 
-def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, tmp_path):
+def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, folder, tmp_path):
     file, app = tmp_path / "cluster.toml", tmp_path / "app.py"
     page.click("#create")
     page.check("#with-app")
@@ -92,14 +91,18 @@ def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, tm
     page.fill("#source", APP)
     assert "The board is up" in install(page, usb, "board3")
     assert page.locator("#boards li").all_inner_texts() == ["Node 1 ✓", "Node 2 ✓", "Node 3 ✓"]
-    bench.boards.wait_for("board1", "all three are here")
+    bench.boards.wait_for("board1", "all three are here", REAL_WAIT_S)
     save(page, file)
     app.write_text(APP)
-    for _ in range(3):  # on a busy host, boards may answer too late
-        done = bench.run("flash", "--all", "--cluster", file, "--app", app)
-        assert set(re.findall(r"(\d+) files sent", done.stderr)) <= {"0"}, "not the same bytes"
-        if done.returncode == 0:
-            break
+    for name in bench.names:
+        usb.pull(name)
+    # The command writes the same bytes as the page.
+    image = folder / "install" / "images" / "official-esp32.bin"
+    with VirtualBoards(bench.boards.directory) as boards, Bench(boards, 3, image) as same:
+        for name in same.names:
+            boards.flash(name, flash_bench.firmware(1))
+        boards.start_all()
+        done = same.run("flash", "--all", "--cluster", file, "--app", app)
     assert done.stderr.count("up (0 files sent)") == 3, done.stderr
     secret = file.read_text().split('secret = "')[1][:64]
     assert secret not in page.evaluate(
@@ -133,9 +136,8 @@ def test_chip_with_native_usb_must_be_selected_again_after_flashing(page, bench,
         page.click("#create")
         usb.choice = "board1"
         page.click("#go")
-        # On a busy host, the page may prompt before the device reappears, and the port chooser
-        # would be empty.
-        wait_until(lambda: usb.is_micropython("board1"))
+        # The page may prompt before the device reappears, when the port chooser would be empty.
+        wait_until(lambda: usb.is_micropython("board1"), REAL_WAIT_S)
         page.click("#choose")
         page.wait_for_selector("#go:enabled")
         assert "The board is up" in page.inner_text("#result"), page.inner_text("#error")
@@ -169,7 +171,7 @@ def test_an_adapter_without_high_speed_or_reset_lines_works(page, usb):
 
 
 @pytest.mark.parametrize("bench", [2], indirect=True)
-def test_existing_files_on_a_board_are_offered_for_download(page, usb, bench, tmp_path):
+def test_existing_files_on_a_board_are_offered_for_download(page, usb, bench, folder, tmp_path):
     bench.boards.write_files("board1", {"/main.py": "print('a lamp')"})
     bench.boards.start("board1")
     page.click("#create")

@@ -16,7 +16,7 @@ IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 
 @pytest.fixture
 def boards(tmp_path):
-    with VirtualBoards(tmp_path / "boards", seed=1) as boards:
+    with VirtualBoards(tmp_path / "boards", seed=1, real_time=True) as boards:
         yield boards
 
 

@@ -4,7 +4,6 @@ startup.py initializes this module, and removes it from sys.modules before the f
 that board code cannot use it to reach the host.
 """
 
-import _thread
 import gc
 import json
 import select
@@ -12,10 +11,10 @@ import socket
 
 import airlink
 import heap
-import micropython
 import utime
 
 _LEFT_AT_LAST = 100
+_TIMERS = 4
 # One byte of a chip's heap takes about three here: pointers are twice as wide, and a chip keeps
 # some names in flash. A node with 60 log entries needs 55,248 bytes in the official MicroPython for
 # the ESP32-C3, and 159,040 here.
@@ -32,6 +31,7 @@ link = None
 heap_of_fakes = 0  # bytes in use before the firmware starts
 ballast = None  # fills the part of the heap that a chip does not have
 in_frames = 0  # bytes of ESP-IDF memory held by frames in the transmit queue
+timers = {}  # id -> machine.Timer
 words = {}  # address -> an object with read() and write(word), for machine.mem32
 
 
@@ -68,25 +68,19 @@ def watch(pin, changed):
 
 
 def count(timer, run):
-    """Start a thread that stands in for the interrupt of a machine.Timer.
+    """Have the supervisor schedule `_ring` when a machine.Timer expires.
 
     `run` identifies this activation: the callback is skipped if the timer has since been restarted.
     """
-    _thread.start_new_thread(_count, (timer, run))
+    timers[timer._id] = timer
+    call = id(_ring), run * _TIMERS + timer._id
+    tell({"timer": timer._id, "ms": timer._period, "is_periodic": timer._mode, "call": call})
 
 
-def _count(timer, run):
-    """Run the timer. This does not allocate, so garbage collection need not wait for the thread."""
-    while True:
-        utime.sleep_ms(timer._period)
-        if run != timer._run:
-            return
-        try:
-            micropython.schedule(timer._callback, timer)
-        except RuntimeError:
-            pass  # the scheduler queue is full; a chip drops the call too
-        if not timer._mode:  # ONE_SHOT
-            return
+def _ring(activation):
+    timer = timers[activation % _TIMERS]
+    if timer._run == activation // _TIMERS:
+        timer._callback(timer)
 
 
 def memory_left():
@@ -111,7 +105,7 @@ def panic():
 
 
 class AirLink:
-    """The socket to the air process (airlink.py)."""
+    """The socket to the air (airlink.py)."""
 
     def __init__(self, port, mac):
         self.mac = mac

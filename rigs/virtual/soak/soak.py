@@ -1,4 +1,4 @@
-"""The soak test: clients and random faults on virtual boards in real time, then a final check."""
+"""The soak test: clients and random faults on virtual boards, then a final check."""
 
 import select
 import time

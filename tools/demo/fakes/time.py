@@ -22,17 +22,13 @@ def _configure(offset_ms):
     _offset_us = offset_ms * 1000
 
 
-def _uptime_us(host_us=None):
-    """Return the unwrapped uptime in us, now or at the host's monotonic time `host_us`."""
-    now_us = _host.ticks_us()
-    # The host's clocks may disagree after a suspend. Clamp, so that no frame arrives from the
-    # future.
-    return max(0, min(now_us if host_us is None else host_us, now_us) - _start_us)
+def _uptime_us():
+    return _host.ticks_us() - _start_us
 
 
 def _host_to_ms(host_us):
     """Convert the host's monotonic time to this board's unwrapped ticks, in ms."""
-    return (_uptime_us(host_us) + _offset_us) // 1000
+    return (host_us - _start_us + _offset_us) // 1000
 
 
 def ticks_ms():
@@ -63,9 +59,9 @@ def sleep_ms(ms):
 
 def sleep_us(us):
     end = _host.ticks_us() + us
-    if us > 0:
-        _host.sleep_ms(us // 1000)  # scheduled functions run during this
-        _host.sleep_us(max(0, end - _host.ticks_us()))  # sleep_ms may end up to a ms early
+    while us > 0:  # a sleep ends early for a scheduled function, which runs at this jump
+        _host.sleep_us(min(us, _HALF))
+        us = end - _host.ticks_us()
 
 
 def time():

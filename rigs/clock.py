@@ -1,0 +1,379 @@
+"""Simulated time for the host's code, shared with virtual boards and the demo.
+
+    with simulated_time():
+        time.sleep(60)  # returns as soon as a minute has been simulated
+
+Inside the block, `time.monotonic`, `time.sleep`, `select.select` and asyncio follow a Clock. Its
+participants run one at a time, and time advances only when all of them wait, to the earliest of
+their deadlines. So a process that the host does not run for a while misses no deadline.
+
+The participants are the thread that entered the block, each `Thread`, each process of `run_python`,
+and each `Task`. Other threads and processes keep real time. Simulated time stands still while a
+participant waits for them in any other way: for a lock, a child process or a TCP socket.
+"""
+
+import contextlib
+import math
+import os
+import runpy
+import select
+import selectors
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from types import SimpleNamespace
+from typing import Any, Protocol
+from unittest import mock
+
+NEVER = math.inf
+_POLL_US = 10  # a poll that finds nothing takes this long, so that a loop of polls cannot stop time
+_JOIN_S = 0.005
+_IDLE_US = 10_000  # in real time, tasks are asked at least this often what they wait for
+_LAG_US = 50_000  # in real time, the clock catches up with a delay of at most this
+_TIME = struct.Struct("d")  # between the clocks of two processes, in us
+
+_real_time = SimpleNamespace(**vars(time))
+_real_select = select.select
+
+
+class Task(Protocol):
+    """A participant that has no thread of its own."""
+
+    def waits_for(self) -> tuple[float, Sequence]:
+        """Return when `run` is due, in us or NEVER, and the files whose input makes it due."""
+        ...
+
+    def run(self) -> None:
+        """Do whatever is due, which may be nothing. It must not wait for simulated time."""
+
+
+class _Waiter:
+    """A thread that waits for a deadline or for files."""
+
+    def __init__(self, due_us: float, readers: Sequence = (), writers: Sequence = ()):
+        self.due_us = due_us
+        self.readers = readers
+        self.writers = writers
+        self.gate = threading.Lock()  # released when it is the thread's turn
+        self.gate.acquire()
+
+    def waits_for(self) -> tuple[float, Sequence]:
+        return self.due_us, self.readers
+
+
+class Clock:
+    """A discrete-event scheduler. Get one from `simulated_time` or `real_time`.
+
+    Attributes:
+        now_us: The current time. It starts at the host's monotonic time.
+        lock: Hold it to change a Task from a thread that is not a participant.
+    """
+
+    def __init__(self):
+        self.now_us = _real_time.monotonic_ns() // 1000
+        self.lock = threading.RLock()
+        self._thread_id = threading.get_ident()  # of the thread whose turn it is
+        self._waiting: list[Task | _Waiter] = []
+        self._due: deque[Task | _Waiter] = deque()
+
+    def add(self, task: Task | _Waiter) -> None:
+        with self.lock:
+            self._waiting.append(task)
+
+    def remove(self, task: Task | _Waiter) -> None:
+        with self.lock:
+            self._waiting.remove(task)
+            if task in self._due:
+                self._due.remove(task)
+
+    def is_my_turn(self) -> bool:
+        """Return True in a participant, and False in any other thread."""
+        return self._thread_id == threading.get_ident()
+
+    def wait(self, due_us: float, readers: Sequence = (), writers: Sequence = ()) -> None:
+        """Let the others run until `due_us`, or until one of the files is ready."""
+        waiter = _Waiter(due_us, readers, writers)
+        self.add(waiter)
+        try:
+            self.hand_over()
+            self.take_turn(waiter)
+        finally:
+            self.remove(waiter)
+
+    def hand_over(self) -> None:
+        """Run tasks until it is the turn of a waiting thread, and wake that thread."""
+        while True:
+            while not self._due:
+                self._find_due()
+            task = self._due.popleft()
+            if isinstance(task, _Waiter):
+                task.gate.release()
+                return
+            task.run()
+
+    def take_turn(self, waiter: _Waiter) -> None:
+        waiter.gate.acquire()
+        self._thread_id = threading.get_ident()
+
+    def _find_due(self) -> None:
+        """Queue the participants that can run, after advancing the time if none can."""
+        waits = [(task, *task.waits_for()) for task in self._waiting]
+        next_us = min((due_us for _, due_us, _ in waits), default=NEVER)
+        readers = [file for _, _, files in waits for file in files]
+        writers = [
+            file for task in self._waiting if isinstance(task, _Waiter) for file in task.writers
+        ]
+        readable, writable, _ = _real_select(readers, writers, (), 0)
+        if not (readable or writable) and next_us > self.now_us:
+            self._advance(next_us, readers, writers)
+        for task, due_us, files in waits:
+            can_read = readable and any(file in readable for file in files)
+            can_write = isinstance(task, _Waiter) and any(file in writable for file in task.writers)
+            if (due_us <= self.now_us or can_read or can_write) and task in self._waiting:
+                self._due.append(task)
+
+    def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
+        """Let time pass until `next_us`, or until one of the files is ready."""
+        if next_us == NEVER:  # only something outside the simulation can end this wait
+            _real_select(readers, writers, ())
+        else:
+            self.now_us = int(next_us)
+
+
+class _RealTimeClock(Clock):
+    """A clock that runs its tasks in a thread, and never faster than real time.
+
+    If the host cannot keep up, the clock falls behind, and its tasks still miss no deadline.
+    """
+
+    def __init__(self):
+        super().__init__()
+        self.is_running = True
+        self._behind_us = 0
+
+    def run(self) -> None:
+        with self.lock:
+            while self.is_running:
+                self._find_due()
+                while self._due:
+                    task = self._due.popleft()
+                    assert not isinstance(task, _Waiter)
+                    task.run()
+
+    def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
+        next_us = int(min(next_us, self.now_us + _IDLE_US))
+        self._behind_us += max(0, self._real_us() - self.now_us - _LAG_US)
+        self.lock.release()
+        # Another thread may close one of the files meanwhile.
+        with contextlib.suppress(OSError, ValueError):
+            _real_select(readers, writers, (), max(0, next_us - self._real_us()) / 1e6)
+        self.lock.acquire()
+        self.now_us = max(self.now_us, min(next_us, self._real_us()))
+
+    def _real_us(self) -> int:
+        return _real_time.monotonic_ns() // 1000 - self._behind_us
+
+
+class _ChildClock(Clock):
+    """The clock of a process from `run_python`, which is one participant of its parent's clock."""
+
+    def __init__(self, channel: int, epoll: int):
+        super().__init__()
+        self._channel = channel
+        self._epoll = select.epoll.fromfd(epoll)  # the parent waits for it
+        self._read_time()
+
+    def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
+        for file in {*readers, *writers}:
+            events = select.EPOLLIN * (file in readers) | select.EPOLLOUT * (file in writers)
+            self._epoll.register(file, events)
+        os.write(self._channel, _TIME.pack(next_us))
+        self._read_time()
+        for file in {*readers, *writers}:
+            self._epoll.unregister(file)
+
+    def _read_time(self) -> None:
+        self.now_us = int(*_TIME.unpack(os.read(self._channel, _TIME.size)))
+
+
+_shared: Clock | None = None  # the clock that the standard library follows
+_users = 0
+_patches = contextlib.ExitStack()
+
+
+@contextlib.contextmanager
+def simulated_time(clock: Clock | None = None) -> Iterator[Clock]:
+    """Put the calling thread on simulated time. Blocks that overlap share one clock."""
+    global _shared, _users
+    if _shared is None:
+        _shared = clock or Clock()
+        for owner, name, replacement in _replacements(_shared):
+            _patches.enter_context(mock.patch.object(owner, name, replacement))
+    _users += 1
+    try:
+        yield _shared
+    finally:
+        _users -= 1
+        if not _users:
+            _patches.close()
+            _shared = None
+
+
+@contextlib.contextmanager
+def real_time() -> Iterator[Clock]:
+    """Provide a clock for tasks whose peer has a clock of its own, such as a broker."""
+    clock = _RealTimeClock()
+    thread = threading.Thread(target=clock.run, daemon=True, name="clock")
+    thread.start()
+    try:
+        yield clock
+    finally:
+        clock.is_running = False
+        thread.join()
+
+
+def _replacements(clock: Clock) -> list[tuple[object, str, object]]:
+    """Return (owner, attribute, replacement) for each way to tell the time or to wait."""
+    from serial.serialutil import Timeout
+
+    def monotonic_ns() -> int:
+        return 1000 * clock.now_us if clock.is_my_turn() else _real_time.monotonic_ns()
+
+    def monotonic() -> float:
+        return monotonic_ns() / 1e9
+
+    def clock_gettime_ns(which: int) -> int:
+        is_monotonic = which in (time.CLOCK_MONOTONIC, getattr(time, "CLOCK_BOOTTIME", None))
+        if is_monotonic and clock.is_my_turn():
+            return monotonic_ns()
+        return _real_time.clock_gettime_ns(which)
+
+    def after(seconds: float | None) -> float:
+        if seconds is None:
+            return NEVER
+        return clock.now_us + max(_POLL_US, math.ceil(1e6 * seconds))
+
+    def sleep(seconds: float) -> None:
+        if clock.is_my_turn():
+            clock.wait(after(seconds))
+        else:
+            _real_time.sleep(seconds)
+
+    def select_files(readers: Sequence, writers: Sequence, errors: Sequence, timeout=None):
+        if not clock.is_my_turn() or any(map(_is_tcp, [*readers, *writers])):
+            return _real_select(readers, writers, errors, timeout)
+        ready = _real_select(readers, writers, errors, 0)
+        if any(ready):
+            return ready
+        clock.wait(after(timeout), readers, writers)
+        return _real_select(readers, writers, errors, 0)
+
+    real_select_events = selectors.DefaultSelector.select
+
+    def select_events(selector: Any, timeout: float | None = None) -> list:
+        if not clock.is_my_turn():
+            return real_select_events(selector, timeout)
+        select_files([selector], (), (), timeout)
+        return real_select_events(selector, 0)
+
+    return [
+        (time, "monotonic", monotonic),
+        (time, "monotonic_ns", monotonic_ns),
+        (time, "clock_gettime_ns", clock_gettime_ns),
+        (time, "sleep", sleep),
+        (select, "select", select_files),
+        (selectors.DefaultSelector, "select", select_events),  # asyncio
+        (Timeout, "TIME", staticmethod(monotonic)),  # pyserial
+        (subprocess, "time", _real_time),  # it sleeps while a child process exits
+    ]
+
+
+def _is_tcp(file: object) -> bool:
+    return isinstance(file, socket.socket) and file.type == socket.SOCK_STREAM
+
+
+class Thread(threading.Thread):
+    """A thread that takes part in simulated time. Start and join it inside `simulated_time`."""
+
+    def start(self) -> None:
+        assert _shared is not None, "start it inside simulated_time()"
+        self._clock = _shared
+        self._first_turn = _Waiter(_shared.now_us)
+        self._has_ended = False
+        self.daemon = True  # if it outlives its clock, it waits forever
+        self._clock.add(self._first_turn)
+        super().start()
+
+    def run(self) -> None:
+        self._clock.take_turn(self._first_turn)
+        self._clock.remove(self._first_turn)
+        try:
+            super().run()
+        finally:
+            self._has_ended = True
+            self._clock.hand_over()
+
+    def join(self, timeout: float | None = None) -> None:
+        end_s = time.monotonic() + (NEVER if timeout is None else timeout)
+        while not self._has_ended and time.monotonic() < end_s:
+            time.sleep(_JOIN_S)
+        if self._has_ended:
+            super().join()
+
+
+def call_later(seconds: float, function: Callable[..., object], *arguments: object) -> None:
+    """Call `function(*arguments)` after `seconds` of simulated time."""
+
+    def call() -> None:
+        time.sleep(seconds)
+        function(*arguments)
+
+    Thread(target=call).start()
+
+
+def run_python(module: str, *arguments: object, **options: Any) -> subprocess.CompletedProcess[str]:
+    """Run `python -m module arguments` as a participant, and capture its output. Needs Linux.
+
+    `options` are passed to subprocess.Popen.
+    """
+    with contextlib.ExitStack() as stack:
+        clock = stack.enter_context(simulated_time())
+        epoll = stack.enter_context(select.epoll())
+        ours, theirs = map(stack.enter_context, socket.socketpair())
+        outputs = [stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(2)]
+        files = theirs.fileno(), epoll.fileno()
+        code = "from rigs.clock import _run_child; _run_child(%d, %d)" % files
+        command = [sys.executable, "-c", code, module, *map(str, arguments)]
+        child = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=outputs[0],
+            stderr=outputs[1],
+            pass_fds=files,
+            **options,
+        )
+        stack.enter_context(child)
+        stack.callback(child.kill)
+        theirs.close()
+        with contextlib.suppress(ConnectionError):
+            ours.send(_TIME.pack(clock.now_us))
+            while request := ours.recv(_TIME.size):
+                clock.wait(*_TIME.unpack(request), [epoll])
+                ours.send(_TIME.pack(clock.now_us))
+        child.wait()
+        for output in outputs:
+            output.seek(0)
+        stdout, stderr = (output.read() for output in outputs)
+        return subprocess.CompletedProcess(command, child.returncode, stdout, stderr)
+
+
+def _run_child(channel: int, epoll: int) -> None:
+    del sys.argv[0]
+    with simulated_time(_ChildClock(channel, epoll)):
+        runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

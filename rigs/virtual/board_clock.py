@@ -1,0 +1,186 @@
+"""Simulated time inside a virtual board's process. This runs in CPython, which hosts MicroPython.
+
+MicroPython's calls that tell the time or wait are redirected to this module, so the interpreter and
+its asyncio stay unmodified. To wait, the board sends a WAIT to its supervisor (process.py), which
+answers with a WAKE when it is the board's turn again.
+
+Computing takes no simulated time, with two exceptions, so that a busy loop meets the stopper and
+the watchdog: a board is charged for each SLICE_US of CPU time that it uses without waiting, and for
+reading the clock many times in a row.
+"""
+
+import _thread
+import ctypes
+import errno
+import math
+import os
+import select
+import signal
+import struct
+from collections.abc import Callable
+from ctypes import POINTER, c_int, c_long, c_short, c_size_t, c_ssize_t, c_uint, c_void_p
+
+# The deadline in us, and whether the board is being charged for computing.
+WAIT = struct.Struct("d?")
+# The time in us; the address of a function to schedule, or 0; its argument; whether to interrupt.
+WAKE = struct.Struct("qQq?")
+SLICE_US = 20_000  # far more than a step of the firmware takes on a host
+_READS_PER_MS = 200
+_DT_PLTRELSZ, _DT_PLTGOT = 2, 3  # ELF: tags in the dynamic section
+_RELOCATION_BYTES = 24
+_RESERVED_SLOTS = 3
+_RTLD_DI_LINKMAP = 2
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+class _PollFd(ctypes.Structure):
+    _fields_ = (("fd", c_int), ("events", c_short), ("revents", c_short))
+
+
+class BoardClock:
+    """The clock of the MicroPython in `library`, from its first turn on.
+
+    Args:
+        library: The loaded interpreter.
+        channel: A socket to the supervisor.
+        epoll: An epoll object that the supervisor shares. It wakes the board when that is ready.
+    """
+
+    def __init__(self, library: ctypes.CDLL, channel: int, epoll: int):
+        self._library = library
+        self._channel = channel
+        self._epoll = select.epoll.fromfd(epoll)
+        self._now_us = 0
+        self._reads = 0  # of the clock, since the last WAKE
+        self._is_signalled = False  # MicroPython may have a callback or Ctrl-C to handle
+        self._waiting = _thread.allocate_lock()  # held from a WAIT until its WAKE
+        self._replacements = []  # keeps them alive
+        self._replace(library.mp_hal_ticks_us, self._ticks_us, c_size_t)
+        self._replace(library.mp_hal_ticks_ms, lambda: self._ticks_us() // 1000, c_size_t)
+        self._replace(_libc.usleep, self._usleep, c_int, c_uint)
+        self._replace(_libc.select, self._select, c_int, c_int, *[c_void_p] * 3, POINTER(c_long))
+        self._replace(_libc.poll, self._poll, c_int, POINTER(_PollFd), c_size_t, c_int)
+        self._replace(_libc.read, self._read, c_ssize_t, c_int, c_void_p, c_size_t)
+        self._wake()
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
+        _thread.start_new_thread(self._charge, ())
+        _begin_slice()
+
+    def _replace(self, function, replacement: Callable, result: type, *arguments: type) -> None:
+        """Redirect the interpreter's calls of the C `function`, in its global offset table."""
+        function.restype, function.argtypes = result, arguments
+        pointer = ctypes.CFUNCTYPE(result, *arguments, use_errno=True)(replacement)
+        self._replacements.append(pointer)
+        slots = _offset_table(self._library)
+        position = slots[:].index(ctypes.cast(function, c_void_p).value)
+        slots[position] = ctypes.cast(pointer, c_void_p).value
+
+    # --- the replaced functions ---
+
+    def _ticks_us(self) -> int:
+        self._reads += 1
+        if self._reads > _READS_PER_MS:
+            with self._waiting:
+                self._wait(self._now_us + 1000, is_computing=True)
+        return self._now_us
+
+    def _usleep(self, us: int) -> int:
+        self._sleep(self._now_us + us)
+        return 0
+
+    def _select(self, count: int, readers, writers, errors, timeout) -> int:
+        """Sleep for `timeout`, (s, us), and update it. Only time.sleep calls this function."""
+        due_us = self._now_us + 1_000_000 * timeout[0] + timeout[1]
+        self._sleep(due_us)
+        timeout[0], timeout[1] = divmod(max(0, due_us - self._now_us), 1_000_000)
+        return _interrupted() if self._now_us < due_us else 0
+
+    def _poll(self, files, count: int, timeout_ms: int) -> int:
+        """Poll `files`. This may return 0 before the timeout: MicroPython then calls it again."""
+        ready = _libc.poll(files, count, 0)
+        if ready or not timeout_ms:
+            return ready
+        events = {file.fd: file.events for file in files[:count] if file.fd >= 0}
+        self._sleep(math.inf if timeout_ms < 0 else self._now_us + 1000 * timeout_ms, events)
+        return _libc.poll(files, count, 0)
+
+    def _read(self, file: int, buffer: int, size: int) -> int:
+        if file == 0 and self._poll((_PollFd * 1)((0, select.POLLIN)), 1, -1) <= 0:
+            return _interrupted()
+        return _libc.read(file, buffer, size)
+
+    # --- waiting ---
+
+    def _sleep(self, due_us: float, events: dict[int, int] | None = None) -> None:
+        """Wait for `due_us` or for `events`, {file: poll mask}. It may return earlier."""
+        with self._waiting:
+            if not self._is_signalled:
+                for file, mask in (events or {}).items():
+                    self._epoll.register(file, mask)
+                self._wait(due_us, is_computing=False)
+                for file in events or ():
+                    self._epoll.unregister(file)
+                _begin_slice()
+            self._is_signalled = False
+
+    def _charge(self) -> None:
+        """Let SLICE_US pass whenever the board has computed for that long. Runs in a thread.
+
+        MicroPython goes on meanwhile, until it next waits. That only makes it a faster chip.
+        """
+        while True:
+            signal.sigwait([signal.SIGPROF])
+            with self._waiting:
+                if not signal.getitimer(signal.ITIMER_PROF)[0]:  # else it has slept since
+                    self._wait(self._now_us + SLICE_US, is_computing=True)
+                    _begin_slice()
+
+    def _wait(self, due_us: float, is_computing: bool) -> None:
+        try:
+            os.write(self._channel, WAIT.pack(due_us, is_computing))
+        except OSError:
+            os._exit(0)  # the supervisor is gone
+        self._wake()
+
+    def _wake(self) -> None:
+        """Wait for the board's turn, and pass its interrupts to MicroPython."""
+        try:
+            self._now_us, function, argument, ctrl_c = WAKE.unpack(
+                os.read(self._channel, WAKE.size)
+            )
+        except (OSError, struct.error):
+            os._exit(0)  # the supervisor is gone
+        self._reads = 0
+        if function:
+            small_int = argument << 1 | 1  # py/obj.h
+            self._library.mp_sched_schedule(c_void_p(function), c_void_p(small_int))
+        if ctrl_c:
+            # Unlike SIGINT, this raises it between two bytecodes, not in the garbage collector.
+            self._library.mp_sched_keyboard_interrupt()
+        if function or ctrl_c:
+            self._is_signalled = True
+
+
+def _begin_slice() -> None:
+    signal.setitimer(signal.ITIMER_PROF, SLICE_US / 1e6)
+
+
+def _interrupted() -> int:
+    """Return EINTR, upon which MicroPython handles its interrupts and calls again."""
+    ctypes.set_errno(errno.EINTR)
+    return -1
+
+
+def _offset_table(library: ctypes.CDLL) -> ctypes.Array:
+    """Return the addresses through which `library`, loaded with RTLD_NOW, calls functions."""
+    link_map = POINTER(c_size_t)()  # base address, name, dynamic section, ...
+    _libc.dlinfo(c_void_p(library._handle), _RTLD_DI_LINKMAP, ctypes.byref(link_map))
+    dynamic, position = {}, 0
+    entries = ctypes.cast(link_map[2], POINTER(c_size_t * 2))
+    while entries[position][0]:
+        tag, value = entries[position]
+        dynamic[tag] = value
+        position += 1
+    count = _RESERVED_SLOTS + dynamic[_DT_PLTRELSZ] // _RELOCATION_BYTES
+    return (c_size_t * count).from_address(dynamic[_DT_PLTGOT])
