@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 RAFTNOW := $(BIN)/raftnow
 RIGS := $(BIN)/python -m rigs
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
-PYTEST := $(BIN)/python -m pytest -n 4 --dist loadgroup --no-loadscope-reorder
+PYTEST := $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist loadgroup
 
 # Container images often set this. Each process that a test starts would compile everything again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -35,7 +35,7 @@ SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed images
 
 .DEFAULT_GOAL := help
-.PHONY: help demo flash viewer web setup test test-all test-realtime test-compute \
+.PHONY: help demo flash viewer web setup test test-all \
 	lint sim fuzz shrink explore spec powercuts mutants \
 	soak mqtt home-assistant bench costs ram regen screenshots platforms docs lock images qt clean
 
@@ -64,15 +64,7 @@ test: $(VENV)/test.installed images ## run the fast tests
 	@$(PYTEST) -m "not slow" $(ARGS)
 
 test-all: test lint $(VENV)/docs.installed ## also run the linters and the slow tests
-	@$(MAKE) --no-print-directory -j 2 test-realtime test-compute
-
-# Virtual boards and browsers have real timeouts. The tests that only compute use the CPU time that
-# they leave, so they cannot starve them.
-test-realtime:
-	@$(PYTEST) -n 3 -m realtime $(ARGS)
-
-test-compute:
-	@nice -n 10 $(PYTEST) -n 2 -m "slow and not realtime" $(ARGS)
+	@$(PYTEST) -m slow $(ARGS)
 
 lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/stubs.installed ## check format, style, layers and types
 	@$(BIN)/ruff format --check --quiet .

@@ -1,4 +1,4 @@
-"""Suite-wide pytest configuration: skipping, and grouping tests into processes."""
+"""Suite-wide pytest configuration: simulated time, skipping, and grouping into processes."""
 
 import os
 import signal
@@ -7,13 +7,14 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import needs
+from tests.demo_cluster import demos_in_simulated_time
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Shells start background jobs with SIGINT ignored. Child processes would inherit that, so tests
     # could not interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Hypothesis would fail a test whose examples take long, as they do on a busy host.
+# By default, Hypothesis fails a test by the wall clock.
 settings.register_profile(
     "no time limits", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
@@ -23,22 +24,10 @@ settings.load_profile("no time limits")
 pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt.plugin"]
 
 
-# Slow tests with these folders or files in their path run processes that have real timeouts.
-_REALTIME = {"boards", "client", "demo", "terminal", "virtual", "web_ui"}
-_REALTIME |= {"test_headless.py", "test_window_system.py"}
-
-
-@pytest.hookimpl(tryfirst=True)  # before `-m` selects tests
-def pytest_collection_modifyitems(config, items):
-    """Mark the real-time tests, and keep each file in one process to share its fixtures."""
-    # The longest files start first, so that no worker is left running alone at the end. The install
-    # page has real timeouts, so it waits until the many processes of virtual clusters are gone.
-    items.sort(key=lambda item: item.path.stem != "test_install")
-    items.sort(key=lambda item: item.path.parent.name not in ("boards", "virtual"))
+@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
+def pytest_collection_modifyitems(items):
+    """Keep each file in one process to share its fixtures."""
     for item in items:
-        path = item.path.relative_to(config.rootpath)
-        if item.get_closest_marker("slow") and _REALTIME.intersection(path.parts):
-            item.add_marker(pytest.mark.realtime)
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
@@ -72,4 +61,11 @@ def isolated_user_config(tmp_path_factory):
     """Keep the viewer in tests from changing the user's own preferences."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
+        yield
+
+
+@pytest.fixture
+def simulated_time():
+    """Run the test, and each Demo that it starts, in simulated time (rigs/clock.py)."""
+    with demos_in_simulated_time():
         yield

@@ -7,31 +7,40 @@
 The store holds the demo's first values.
 
 Node 1 is the leader, and the live node with the lowest id wins each election. Clients cannot tell
-that the nodes are simulated, and those in this process use the simulator's clock. So a busy host
-slows a test down, but causes no election and no timeout.
+that the nodes are simulated. The `with` block is in simulated time (rigs/clock.py), so the nodes
+run only while the test waits.
 """
 
-import asyncio
 import contextlib
-import itertools
 import socket
 import tempfile
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
-
-import pytest
+from unittest import mock
 
 from raftnow.collector import protocol
-from raftnow.host_ui import watch
-from raftnow.host_ui.client import connection, link, simulated
+from raftnow.host_ui.client import link, simulated
 from raftnow.raft.message import FORWARD
+from raftnow.tools.demo import bugs, demo
 from raftnow.tools.demo.demo import STEP_S, Demo
 from raftnow.tools.demo.world import LiveWorld, random_ranges
-from tests.waiting import wait_until
+from rigs import clock
+
+
+@contextlib.contextmanager
+def demos_in_simulated_time() -> Iterator[None]:
+    """Enter simulated time, in which the threads of each Demo that is then created take part."""
+    threads = SimpleNamespace(Thread=clock.Thread, Event=threading.Event)
+    with (
+        clock.simulated_time(),
+        mock.patch.object(demo, "threading", threads),
+        mock.patch.object(bugs, "threading", threads),
+    ):
+        yield
 
 
 def is_forward(datagram: bytes) -> bool:
@@ -84,14 +93,9 @@ class LossySocket:
 
 
 class DemoCluster(Demo):
-    """`nodes` nodes whose configs have `settings`.
+    """`nodes` nodes whose configs have `settings`. They are a rigs.clock.Task, not a thread."""
 
-    Args:
-        threaded: If false, time passes only while a client waits, and as fast as the host
-            can simulate it. A GUI, a web server or another process needs the demo's thread.
-    """
-
-    def __init__(self, nodes: int = 5, threaded: bool = False, names=(), **settings):
+    def __init__(self, nodes: int = 5, names=(), **settings):
         self._folder = tempfile.TemporaryDirectory()
         super().__init__(
             nodes,
@@ -107,70 +111,51 @@ class DemoCluster(Demo):
         )
         self.nodes = self.world.nodes
         self.network = self._collector._udp = LossySocket(self._udp, self.world)
-        self.lock = threading.RLock()  # hold it to touch the world while the thread runs
-        self._threaded = threaded
-        self._virtual_s = itertools.count(0, STEP_S)
-        self._patch = pytest.MonkeyPatch()
+        self._stack = contextlib.ExitStack()
         for node, timeouts in enumerate(sorted(random_ranges(nodes, 1)), 1):
             self.nodes[node].random_range = timeouts
 
     def __enter__(self) -> "DemoCluster":
         assert self.world.run_until_true(self.world.leader, 5000) == 1
         assert self.world.run_until_true(lambda: all(self.world.stores().values()), 5000)
-        clock = SimpleNamespace(**vars(time))
-        clock.monotonic, clock.sleep = lambda: self.world.now_ms / 1000, self.sleep
-        self._patch.setattr(link, "clock_ms", lambda: int(self.world.now_ms))
-        self._patch.setattr(link, "time", clock)
-        self._patch.setattr(watch, "time", clock)
-        self._patch.setattr(link, "select", SimpleNamespace(select=lambda *a: self.sleep(a[-1])))
-        if self._threaded:
-            super().__enter__()
-        else:
-            self._patch.setattr(connection, "pause", self._pause)
+        self._clock = self._stack.enter_context(clock.simulated_time())
+        self._clock.add(self)
+        self._stack.callback(self._clock.remove, self)
+        self.run()
         return self
 
-    async def _pause(self) -> None:
-        self.sleep(connection.TICK_S)
-        await asyncio.sleep(0)
-
     def __exit__(self, *_) -> None:
-        if self._threaded:
-            super().__exit__()
+        self._stack.close()
         self._udp.close()
         self._mark.close()
-        self._patch.undo()
         self._folder.cleanup()
+
+    def waits_for(self) -> tuple[float, tuple]:
+        return self._due_us, ()
+
+    def run(self) -> None:
+        self._due_us = self._clock.now_us + round(1e6 * STEP_S)
+        self._step(self._clock.now_us / 1e6)
+        self.network.deliver()
 
     def link(self) -> link.Link:
         return link.Link.to(self.cluster)
 
     def sleep(self, seconds: float) -> None:
         """Let `seconds` of simulated time pass."""
-        end_ms = self.world.now_ms + 1000 * seconds
-        if self._threaded:
-            wait_until(lambda: self.world.now_ms >= end_ms)
-        while self.world.now_ms < end_ms:
-            self._step(next(self._virtual_s))
+        time.sleep(seconds)
 
     def kill(self, node: int) -> None:
-        with self.lock:
-            self.world.kill(node)
+        self.world.kill(node)
 
     def revive(self, node: int) -> None:
-        with self.lock:
-            self.world.start(node)
+        self.world.start(node)
 
     def inject(self, datagram: bytes) -> None:
         """Send any datagram to all subscribed clients."""
-        with self.lock:
-            for subscriber in self._collector._subscribers:
-                self.network.sendto(datagram, subscriber.address)
+        for subscriber in self._collector._subscribers:
+            self.network.sendto(datagram, subscriber.address)
 
     @property
     def subscribed(self) -> bool:
         return bool(self._collector._subscribers)
-
-    def _step(self, now_s: float) -> None:
-        with self.lock:
-            super()._step(now_s)
-            self.network.deliver()

@@ -73,7 +73,7 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     ],
 )
 @pytest.mark.slow
-def test_tutorial_commands_succeed(page, tmp_path, monkeypatch):
+def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
     """The commands run in order, against the demo that the page starts."""
     commands = blocks("docs/%s.md" % page)
     monkeypatch.chdir(tmp_path)

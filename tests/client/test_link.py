@@ -1,4 +1,4 @@
-"""The client's UDP link, tested against simulated nodes in virtual time."""
+"""The client's UDP link, tested against simulated nodes in simulated time."""
 
 import socket
 import time
@@ -106,7 +106,7 @@ def test_wrong_secret_is_named(cluster):
             link.wait_leader(0.5)
 
 
-def test_closed_port_is_reported(monkeypatch):
+def test_closed_port_is_reported(monkeypatch, simulated_time):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", 0))

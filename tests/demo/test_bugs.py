@@ -1,19 +1,18 @@
 """The demo with a deliberately buggy node."""
 
-import time
 from dataclasses import replace
 
 import pytest
 
 from raftnow.host_ui.client.link import LinkError
 from raftnow.tools.demo.bugs import BrokenDemo
-from tests.waiting import WAIT_S
+from tests.waiting import WAIT_S, wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
 
 
 def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
-    """On a busy host, an attempt may abort while nodes are partitioned or powered off."""
+    """An attempt may abort while nodes are partitioned or powered off."""
     leaders = []
 
     def show(scene):
@@ -29,7 +28,5 @@ def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
     demo = BrokenDemo("wrong-sum", file=tmp_path / "cluster.toml")
     demo.bug = replace(demo.bug, show=show)
     with demo:
-        end = time.monotonic() + WAIT_S
-        while len(leaders) < 2 and time.monotonic() < end:
-            time.sleep(0.1)
+        wait_until(lambda: len(leaders) > 1)
         assert leaders[1] and all(node.alive for node in demo.world.nodes.values())

@@ -16,6 +16,8 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
 from tests.waiting import WAIT_S, wait_until
 
+pytestmark = pytest.mark.usefixtures("simulated_time")
+
 
 def run_cli(*words):
     """Run a command, which must succeed, and return its output."""
@@ -143,6 +145,7 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
         end = time.monotonic() + 3
         while time.monotonic() < end:
             link.poll()
+            time.sleep(0.02)
         assert link.now_ms() - since_ms < 100 and not command.finished and link.leader() == leader
         simulated.run_at(0.2)
         assert link.run(lambda: command.finished, 2)

@@ -15,7 +15,7 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.mqtt import Mosquitto, MqttUser
-from tests.waiting import WAIT_S, wait_until
+from tests.waiting import REAL_WAIT_S, wait_until
 
 
 def test_broker_connection_needs_no_select_poll(monkeypatch):
@@ -43,7 +43,9 @@ def test_gateway_fails_over_when_the_active_one_loses_power(tmp_path):
         ):
             person = MqttUser(broker, "demo")
             person.until(lambda: person.last("store/lamp") == "OFF")
-            active = link.read(link.wait_leader(WAIT_S), WAIT_S, STALE, GATEWAY_STATUS).values[0]
+            active = link.read(
+                link.wait_leader(REAL_WAIT_S), REAL_WAIT_S, STALE, GATEWAY_STATUS
+            ).values[0]
             demo.world.kill(active)
             person.want("lamp", "ON")
             person.until(lambda: person.last("store/lamp") == "ON")
@@ -65,10 +67,10 @@ def test_float_and_switch_flow_both_ways_without_configuration(tmp_path):
 
             def is_set(key: str, value: float) -> bool:
                 person.process()  # keeps the connection alive
-                return link.set(None, key, value, WAIT_S).state == "committed"
+                return link.set(None, key, value, REAL_WAIT_S).state == "committed"
 
             def is_stored(key: str, value: float) -> bool:
-                store = link.read(link.wait_leader(WAIT_S), WAIT_S).values_as(dict)
+                store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values_as(dict)
                 return store is not None and is_same(store.get(key), value)
 
             person.until(lambda: is_set("goal", 21.5) and is_set("pump", True))

@@ -10,7 +10,7 @@ from raftnow.host_ui.watch import POLL_S, Watch
 from raftnow.tools.cli.main import app
 from raftnow.tools.demo import bugs
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
 
 
 @pytest.mark.parametrize("name", bugs.BUGS)
@@ -18,7 +18,7 @@ def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     record = str(tmp_path / "x.raftlog")
     with bugs.BrokenDemo(name, file=tmp_path / "cluster.toml") as running:
         with Watch(running.cluster, record) as watching:
-            end = time.monotonic() + 180  # a busy computer simulates more slowly
+            end = time.monotonic() + 60
             while not watching.live.model.alarms and time.monotonic() < end:
                 watching.poll()
                 time.sleep(POLL_S)

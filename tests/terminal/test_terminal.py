@@ -12,16 +12,21 @@ import sys
 import termios
 import time
 from collections import deque
+from unittest import mock
 
 import pytest
+from textual import _time as textual_time
 from textual.app import App
 from textual.events import AppBlur
 
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.simulated import SimulationControl
 from raftnow.host_ui.terminal import Terminal
 from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT
+from raftnow.tools.demo.demo import Demo
 from tests.demo_cluster import DemoCluster
-from tests.waiting import WAIT_S
+from tests.waiting import REAL_WAIT_S, WAIT_S
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
@@ -37,7 +42,8 @@ def seen(nodes, script, output=None, **settings):
 
     async def main():
         with (
-            DemoCluster(nodes=nodes, threaded=True, **settings) as cluster,
+            DemoCluster(nodes=nodes, **settings) as cluster,
+            mock.patch.object(textual_time, "time", time.monotonic),  # it keeps the original
             Watch(cluster.cluster) as watching,
         ):
             app = Terminal(watching, output=output)
@@ -106,7 +112,7 @@ def put(cluster, **values):
 def test_each_key_has_a_column():
     async def script(pilot, app, cluster):
         values = {"lamp": "on", "a very long name": "x" * 40}
-        await asyncio.to_thread(put, cluster, **values)
+        put(cluster, **values)
         await until(pilot, lambda: lines(app)[1].endswith("[a very long…] [lamp]"))
         await until(pilot, lambda: lines(app)[2].split()[-1] == "on")
 
@@ -116,7 +122,7 @@ def test_each_key_has_a_column():
 def test_control_characters_from_nodes_are_escaped():
     async def script(pilot, app, cluster):
         app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
-        await asyncio.to_thread(put, cluster, **{"\x1b[31m": "\x9b2J"})
+        put(cluster, **{"\x1b[31m": "\x9b2J"})
         await until(pilot, lambda: "[\\u001b[31m]" in lines(app)[1])
         await until(pilot, lambda: "\\u009b2J" in lines(app)[2])
         await until(pilot, lambda: any("a note \\u001b[2J" in row for row in lines(app)))
@@ -153,9 +159,10 @@ def test_silent_node_is_shown_and_filter_and_pause_work():
 
 
 @pytest.fixture
-def cluster_file():
-    with DemoCluster(threaded=True) as cluster:
-        yield str(cluster.cluster.path), cluster
+def cluster_file(tmp_path):
+    """Run a demo in real time, for a command in another process."""
+    with Demo(file=tmp_path / "cluster.toml") as demo:
+        yield str(demo.cluster.path), demo
 
 
 @pytest.mark.parametrize("key", [b"q", b"\x03"], ids=["q", "ctrl+c"])
@@ -168,8 +175,8 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(cluster_file, key):
     command = [*RAFTNOW, "watch", "--cluster", path]
     child = subprocess.Popen(command, cwd=ROOT, env=environment, stdin=its, stdout=its, stderr=its)
     os.close(its)
-    shown, end = b"", time.monotonic() + WAIT_S
-    while b"leads term 1" not in shown and time.monotonic() < end:
+    shown, end = b"", time.monotonic() + REAL_WAIT_S
+    while b"leads term" not in shown and time.monotonic() < end:
         if select.select([ours], [], [], 0.2)[0]:
             shown += os.read(ours, 65536)
     os.write(ours, key)
@@ -179,14 +186,14 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(cluster_file, key):
                 os.read(ours, 65536)
             except OSError:  # the terminal is closed
                 break
-    assert child.wait(WAIT_S) == 0
-    assert b"leads term 1" in shown and b"\x1b[" in shown
+    assert child.wait(REAL_WAIT_S) == 0
+    assert b"leads term" in shown and b"\x1b[" in shown
     os.close(ours)
 
 
 @pytest.mark.slow
 def test_closed_pipe_is_not_an_error(cluster_file):
-    path, cluster = cluster_file
+    path, demo = cluster_file
     watching = subprocess.Popen(
         [*RAFTNOW, "watch", "--plain", "--cluster", path],
         cwd=ROOT,
@@ -195,8 +202,10 @@ def test_closed_pipe_is_not_an_error(cluster_file):
     )
     assert watching.stdout.readline().endswith(b"\n")
     watching.stdout.close()
-    cluster.kill(3)  # triggers another line, which has no reader
-    assert (watching.wait(WAIT_S), watching.stderr.read()) == (0, b"")
+    with Link.to(demo.cluster) as link:  # trigger another line, which has no reader
+        leader = link.wait_leader(REAL_WAIT_S)
+        SimulationControl(link).kill(leader)
+    assert (watching.wait(REAL_WAIT_S), watching.stderr.read()) == (0, b"")
 
 
 def test_only_the_viewer_needs_qt():

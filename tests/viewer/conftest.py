@@ -1,16 +1,17 @@
-"""Fixtures for the viewer's tests, which need Qt but no display."""
+"""Fixtures for the viewer's tests, which need Qt but no display, and run in simulated time."""
 
-import functools
 import os
-import sys
+import time
+from collections.abc import Callable
 
 import pytest
 
 from tests import needs
 from tests.waiting import WAIT_S
 
-if sys.platform == "linux" and not os.environ.get("DISPLAY"):
-    os.environ.setdefault("QT_QPA_PLATFORM", "offscreen")
+os.environ["QT_QPA_PLATFORM"] = "offscreen"  # a window system would keep real time
+
+FRAME_S = 0.05
 
 
 def pytest_pycollect_makemodule():
@@ -18,8 +19,44 @@ def pytest_pycollect_makemodule():
 
 
 @pytest.fixture
-def qtbot(qtbot):
-    """Extend the timeouts of pytest-qt's fixture, so that a busy host does not reach them."""
-    for name in ("waitUntil", "waitExposed"):
-        setattr(qtbot, name, functools.partial(getattr(qtbot, name), timeout=1000 * WAIT_S))
+def qtbot(qtbot, simulated_time, monkeypatch):
+    """Return pytest-qt's fixture, whose waits let simulated time pass and draw the frames."""
+    from PyQt6.QtCore import QEvent, QTimer
+    from PyQt6.QtWidgets import QApplication
+
+    running = []
+
+    class SteppedTimer(QTimer):
+        def start(self, interval_ms: int) -> None:
+            running.append(self)
+
+        def stop(self) -> None:
+            running[:] = [timer for timer in running if timer is not self]
+
+    def step() -> None:
+        time.sleep(FRAME_S)
+        for timer in list(running):
+            timer.timeout.emit()
+        QApplication.processEvents()
+        QApplication.sendPostedEvents(None, QEvent.Type.DeferredDelete)
+
+    def wait(ms: int) -> None:
+        for _ in range(max(1, round(ms / 1000 / FRAME_S))):
+            step()
+
+    def wait_until(condition: Callable[[], bool | None]) -> None:
+        """As in pytest-qt, `condition` either returns a bool or uses `assert`."""
+        end_s = time.monotonic() + WAIT_S
+        while True:
+            try:
+                result = condition()
+                assert result is None or result, "the condition did not become true"
+                return
+            except AssertionError:
+                if time.monotonic() >= end_s:
+                    raise
+            step()
+
+    monkeypatch.setattr("raftnow.host_ui.viewer.window.QTimer", SteppedTimer)
+    qtbot.wait, qtbot.waitUntil = wait, wait_until
     return qtbot

@@ -47,7 +47,7 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window, qtbot,
 def test_strings_from_nodes_are_not_interpreted_as_html(open_window, qtbot, tmp_path):
     """Otherwise Qt would load images from local files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
-    with DemoCluster(threaded=True) as cluster:
+    with DemoCluster() as cluster:
         one = open_window(cluster.port, cluster.secret)
         one.recordings = tmp_path
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)

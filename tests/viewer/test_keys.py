@@ -87,8 +87,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, qtbot, tmp_pat
     for name, key in sorted(rows, key=lambda row: (row[0] == "quit", row[0] == "stall")):
         prepare(window, name)
         qtbot.waitUntil(window.isActiveWindow)
-        # The previous shortcut may have stopped the leader. On a busy host, nodes may also be
-        # silent.
+        # The previous shortcut may have stopped the leader.
         qtbot.waitUntil(lambda: window.history.model.leader() is not None)
         before = CHANGES[name](window)
         pressed = QKeySequence(key)[0]

@@ -3,7 +3,6 @@
 import pytest
 from PyQt6.QtCore import QPointF, Qt
 
-from raftnow.host_ui.client.simulated import SimulationState
 from raftnow.host_ui.model.events import Mark
 from raftnow.raft.message import ACK
 from raftnow.tools.demo.demo import Demo
@@ -53,20 +52,13 @@ def click(window, qtbot, *which, share=0.5, **how):
     qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **how)
 
 
-def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot, monkeypatch):
+def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     def lamp():
         return shown(window, 2, "lamp", 2, "level")
 
-    # A busy host may not repaint during a short click, so check every state that the viewer
-    # receives.
-    received, read = [], SimulationState.read
-    monkeypatch.setattr(
-        SimulationState, "read", lambda *how: received.append(read(*how)) or received[-1]
-    )
-    lit = {"kind": "lamp", "pin": 2, "name": "lamp", "level": 1}
     click(window, qtbot, 2, "button", 0)
-    qtbot.waitUntil(lambda: any(lit in state.nodes[2] for state in received))
-    qtbot.waitUntil(lambda: lit not in received[-1].nodes[2] and not lamp())
+    qtbot.waitUntil(lamp)
+    qtbot.waitUntil(lambda: not lamp())
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
     qtbot.waitUntil(lamp)
     qtbot.wait(500)

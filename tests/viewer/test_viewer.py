@@ -5,7 +5,6 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
 from types import SimpleNamespace
 
 import pytest
@@ -15,6 +14,7 @@ from PyQt6.QtWidgets import QApplication, QMessageBox
 from raftnow.collector import protocol
 from raftnow.host_ui.client import client as client_module
 from raftnow.host_ui.client import link as link_module
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.status import StatusMonitor
@@ -24,12 +24,12 @@ from raftnow.raft.auth import cluster_hash
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.scenario import run_scenario
 from tests.demo_cluster import DemoCluster, is_forward
-from tests.waiting import WAIT_S, wait_until
+from tests.waiting import REAL_WAIT_S
 
 
 @pytest.fixture
 def cluster():
-    with DemoCluster(threaded=True) as one:
+    with DemoCluster() as one:
         yield one
 
 
@@ -46,7 +46,7 @@ def open_window(qtbot):
         qtbot.addWidget(window)
         window.show()
         window.activateWindow()
-        qtbot.waitExposed(window)
+        QApplication.processEvents()
         return window
 
     yield opened
@@ -141,7 +141,7 @@ def test_form_highlights_and_explains_an_invalid_field(window, node, index, valu
 
 
 def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
-    with DemoCluster(bytes_max=100, threaded=True) as cluster:
+    with DemoCluster(bytes_max=100) as cluster:
         one = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
@@ -233,9 +233,8 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
     qtbot.waitUntil(window.error_banner.isHidden)
 
     def lose_frames():
-        with cluster.lock:
-            for node in cluster.nodes.values():
-                node.driver.codec.count += 1  # simulates a lost frame
+        for node in cluster.nodes.values():
+            node.driver.codec.count += 1  # simulates a lost frame
         return "closer to the nodes" in window.error_banner.label.text()
 
     qtbot.waitUntil(lose_frames)
@@ -297,28 +296,21 @@ def test_closed_collector_port_is_reported(open_window, qtbot, monkeypatch):
 
 
 def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
-    with DemoCluster(nodes=7, threaded=True) as cluster:
+    with DemoCluster(nodes=7) as cluster:
         window = open_window(cluster.port, cluster.secret)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
         frame = bytes(range(200))
-        stop = threading.Event()
-
-        def flood():
-            while not stop.wait(0.01):
-                for _ in range(10):
-                    cluster.inject(b"RN\1\3\0\0\0\0" + bytes(11) + bytes([200]) + frame)
-
-        thread = threading.Thread(target=flood, daemon=True)
-        thread.start()
         received = []
         cluster.world.on_frame = received.append
         painted = window.topology.painted
         frames = window.link.client.frames
-        try:
-            qtbot.waitUntil(lambda: window.topology.painted > painted + 20 and len(received) > 100)
-        finally:
-            stop.set()
-            thread.join()
+
+        def floods():
+            for _ in range(50):
+                cluster.inject(b"RN\1\3\0\0\0\0" + bytes(11) + bytes([200]) + frame)
+            return window.topology.painted > painted + 20 and len(received) > 100
+
+        qtbot.waitUntil(floods)
         assert window.link.client.frames - frames > 0.8 * len(received) > 20
 
 
@@ -331,12 +323,17 @@ def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.slow
-def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
+def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, how):
+    file = tmp_path / "cluster.toml"
+    collector = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    collector.bind(("127.0.0.1", 0))
+    collector.settimeout(REAL_WAIT_S)
+    ClusterConfig.create("demo", [1], port=collector.getsockname()[1]).save(file)
     code = (
         "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster_config"
         " import ClusterConfig;"
         "from raftnow.host_ui.viewer import app;"
-        f"sys.exit(app.run(ClusterConfig.load({str(cluster.cluster.path)!r})))"
+        f"sys.exit(app.run(ClusterConfig.load({str(file)!r})))"
     )
     child = subprocess.Popen(
         [sys.executable, "-c", code],
@@ -347,11 +344,11 @@ def test_a_signal_closes_the_window_with_exit_code_0(cluster, how):
     )
     try:
         assert child.stdout.readline() == "up\n"
-        wait_until(lambda: cluster.subscribed or child.poll() is not None)
-        assert child.poll() is None, child.stderr.read()
+        collector.recv(1)  # the window has begun to poll
         child.send_signal(how)
-        _, err = child.communicate(timeout=WAIT_S)
+        _, err = child.communicate(timeout=REAL_WAIT_S)
     finally:
+        collector.close()
         child.kill()
         child.wait()
     assert child.returncode == 0 and "Traceback" not in err, err

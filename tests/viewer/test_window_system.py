@@ -8,7 +8,7 @@ import pytest
 
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
-from tests.waiting import WAIT_S
+from tests.waiting import REAL_WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
 
@@ -31,7 +31,11 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
 
     path = tmp_path / "demo.png"
     subprocess.run(
-        [*SCREEN, "-c", SCREENSHOT, path], cwd=ROOT, env=ENVIRONMENT, timeout=WAIT_S, check=True
+        [*SCREEN, "-c", SCREENSHOT, path],
+        cwd=ROOT,
+        env=ENVIRONMENT,
+        timeout=REAL_WAIT_S,
+        check=True,
     )
     image = QImage(str(path))
     assert image.width() >= 1100 and image.height() >= 700
@@ -66,7 +70,7 @@ def test_demo_exits_when_its_window_closes(how):
     seconds = "0.1" if how == "--seconds" else "0"
     command = [*SCREEN, "-c", USER, "demo", "--port", "0", "--seconds", seconds, how]
     done = subprocess.run(
-        command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=WAIT_S
+        command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=REAL_WAIT_S
     )
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
