@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
 QUIET = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
-WAIT_MS = 120_000  # on a busy computer, Python starts slowly in a browser
+WAIT_MS = 120_000  # a browser keeps real time, so only a wait that fails may reach this
 # {file name: (width, height, part of the web UI)}
 SHOTS = {
     "browser.png": (1100, 720, ""),
@@ -35,8 +35,8 @@ class NoBrowser(Exception):
 
 
 @contextlib.contextmanager
-def chromium() -> Iterator["Browser"]:
-    """Start headless Chromium for a `with` block. Raises NoBrowser."""
+def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
+    """Start headless Chromium, which writes its output to `log`. Raises NoBrowser."""
     if CHROMIUM is None:
         raise NoBrowser("cannot find Chromium: install it, or set CHROMIUM to its path")
     # Imported here, because the fast tests are collected without it.
@@ -44,9 +44,35 @@ def chromium() -> Iterator["Browser"]:
 
     with sync_playwright() as playwright:
         options = ["--disable-" + one for one in QUIET]
+        if log is not None:
+            options += ["--enable-logging", "--log-file=%s" % log]
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=options)
         yield browser
         browser.close()
+
+
+@contextlib.contextmanager
+def strict_page(browser: "Browser") -> Iterator["Page"]:
+    """Open a page that closes at an uncaught error or a crash, which ends any wait on it.
+
+    Raises:
+        AssertionError: The page had such an error.
+    """
+    page = browser.new_page()
+    page.set_default_timeout(WAIT_MS)
+    errors = []
+
+    def fail(text: str) -> None:
+        errors.append(text)
+        page.close()
+
+    page.on("pageerror", lambda error: fail(error.stack or error.message))
+    page.on("crash", lambda _: fail("the page has crashed"))
+    try:
+        yield page
+    finally:
+        page.close()
+        assert not errors, "\n".join(errors)
 
 
 def free_port() -> int:

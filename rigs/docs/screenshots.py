@@ -72,7 +72,7 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
 
 def photograph(window, path):
     """Save a screenshot of the viewer once it has painted the latest state."""
-    painted = window.topology.painted  # on a busy host, labels appear a little later
+    painted = window.topology.painted  # labels appear a few frames later
     wait(lambda: window.topology.painted > painted + 15, "the newest state")
     pause(700)
     if not window.grab().save(str(path)):

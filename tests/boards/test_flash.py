@@ -251,7 +251,7 @@ def test_unsupported_chip_is_rejected(mock, name):
 def test_real_port_is_written_through_the_esptool_stub(mock, monkeypatch, small):
     """Covers the stub and the baud rate change, but not the reset lines or reads.
 
-    The mock aborts a read if a busy host pauses for 50 ms.
+    The mock's reads have a timeout of 50 ms in real time.
     """
     url = mock("esp32", once=True).loader
     detect = chip.esptool.detect_chip

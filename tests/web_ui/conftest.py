@@ -7,19 +7,25 @@ from tests import needs
 
 
 @pytest.fixture(scope="module")
-def chromium():
+def chromium_log(tmp_path_factory):
+    path = tmp_path_factory.mktemp("chromium") / "chromium.log"
+    path.touch()
+    return path
+
+
+@pytest.fixture(scope="module")
+def chromium(chromium_log):
     needs.skip_without("browser")
-    with browsing.chromium() as chromium:
+    with browsing.chromium(chromium_log) as chromium:
         yield chromium
 
 
 @pytest.fixture
-def page(chromium):
-    """Yield a blank page. Any uncaught JavaScript error fails the test."""
-    page = chromium.new_page()
-    page.set_default_timeout(browsing.WAIT_MS)
-    errors = []
-    page.on("pageerror", errors.append)
-    yield page
-    page.close()
-    assert errors == []
+def page(chromium, chromium_log):
+    """Yield a blank page. A crash or an uncaught JavaScript error fails the test at once."""
+    start = chromium_log.stat().st_size
+    try:
+        with browsing.strict_page(chromium) as page:
+            yield page
+    finally:  # pytest shows it if the test has failed
+        print(chromium_log.read_bytes()[start:].decode(errors="replace"))

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 MB_MAX = 8
 EDITOR = ".cm-content"
-# In one step: on a busy host, a click could last long enough to switch the lamps twice.
+# In one step, because the app switches the lamps again and again while the button is held.
 PRESS = "button => ['keydown', 'keyup'].forEach(type => button.dispatchEvent(new Event(type)))"
 
 
