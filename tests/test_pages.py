@@ -85,6 +85,8 @@ def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
             if first != "raftnow" or re.match(NOT_RUN, " ".join(words)):
                 continue
             options = ["--cluster", file] if words[0] not in CLUSTERLESS else []
+            if words[:2] == ["cluster", "repair"]:  # it asks only on a terminal
+                options.append("--yes")
             done = CliRunner().invoke(cli.app, [*words, *options], input="y\n")
             fine = (0, DEGRADED) if words[0] == "status" else (0,)
             assert done.exit_code in fine, (words, done.output)
