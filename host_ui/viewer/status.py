@@ -33,9 +33,9 @@ class StatusMonitor:
             failed = min(app_error_texts({b.node_id: b.app_error for b in nodes}), default="")
             self._app_error = failed[:1].upper() + failed[1:]
 
-    def diagnosis(self, warning: str = "") -> str:
-        """Return the current problem and its remedy, or "". `warning` is `Live.warning`."""
-        client, link_problem = self._link.client, self._link.diagnosis() or warning
+    def diagnosis(self) -> str:
+        """Return the current problem and its remedy, or "" if there is none."""
+        client, link_problem = self._link.client, self._link.diagnosis()
         if link_problem:
             return link_problem[0].upper() + link_problem[1:]
         if client.other_versions:

@@ -379,7 +379,8 @@ class Window(QMainWindow):
         self.state.setText(self._state(model))
         self.news.refresh(model, player.at_ms)
         if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
-            self.error_banner.show_text(escape(self._status.diagnosis(self._live.warning)))
+            problems = self._status.diagnosis(), self._live.warning.capitalize()
+            self.error_banner.show_text("<br>".join(escape(text) for text in problems if text))
         if self.form is not None:
             self.form.setEnabled(player.live)
             self.form.refresh()

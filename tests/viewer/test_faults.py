@@ -248,3 +248,11 @@ def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
     for name in ("power", "heal", "write", "menu"):
         window.actions_by_name[name].trigger()
     assert ["press End" in text for text in boxes(window)] == [True] * 4 and acts(window) == []
+
+
+@pytest.mark.slow
+def test_banner_warns_that_the_values_may_be_out_of_date(window, cluster, qtbot):
+    qtbot.waitUntil(lambda: window.model.reference() is not None)
+    for node in (1, 2, 3):
+        cluster.kill(node)
+    qtbot.waitUntil(lambda: "may be out of date" in window.error_banner.label.text())
