@@ -1,0 +1,54 @@
+"""The inlining of constants when the firmware is built."""
+
+import shutil
+
+import pytest
+
+from raftnow.tools import build
+
+
+@pytest.fixture
+def root(tmp_path):
+    """A copy of the source tree, which the test may modify."""
+    for folder in build.FOLDERS:
+        shutil.copytree(build.ROOT / folder, tmp_path / folder)
+    shutil.copy(build.ROOT / "boot.py", tmp_path)
+    return tmp_path
+
+
+def test_constants_are_inlined_without_moving_a_line(root):
+    (root / "raft/a.py").write_text("from raftnow.raft.message import const\nA = const(-2)\n")
+    (root / "raft/b.py").write_text(
+        "from raftnow.raft import a as other\n"
+        "from raftnow.raft.a import (\n    A,\n    f,\n)\n"
+        "_TEXT = 'é' * -A\nB = other.A + 1\n_SIZE = len(_TEXT)\n"
+        "x = 'é', A**2, _TEXT, _SIZE, other.A\n",
+        encoding="utf-8",
+    )
+    assert build.inlined_sources(root)["/raftnow/raft/b.py"].decode().split("\n") == [
+        *("", "from raftnow.raft.a import f", "", "", ""),
+        *("", "B = -1", "_SIZE = len(('éé'))"),
+        *("x = 'é', (-2)**2, ('éé'), _SIZE, (-2)", ""),
+    ]
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "N = 5\ndef f(N): return N",
+        "N = 5\nx = [N for N in (1, 2)]",
+        "N = 5\nx = N\nN = 6",
+        "N = 5\ndef f():\n    global N\n    N += 1",
+        "N = 5\nclass C:\n    N = 6\n    M = N",
+        "from raftnow.a import N\ndef f():\n    from math import pi as N\n    return N",
+        "from raftnow import a\ndef f(a): return a.N",
+        "from raftnow import a\na.N = 6",
+    ],
+)
+def test_build_fails_if_an_inlined_name_has_another_meaning(tmp_path, monkeypatch, source):
+    (tmp_path / "a.py").write_text("N = 5\n")
+    (tmp_path / "b.py").write_text(source)
+    files = {"/raftnow/" + path.name: path for path in tmp_path.iterdir()}
+    monkeypatch.setattr(build, "firmware_files", lambda root: files)
+    with pytest.raises(ValueError, match=r"raftnow/b.py, line \d: (a\.)?N is inlined"):
+        build.inlined_sources()
