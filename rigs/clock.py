@@ -364,7 +364,7 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
         with contextlib.suppress(ConnectionError):
             ours.send(_TIME.pack(clock.now_us))
             while request := ours.recv(_TIME.size):
-                clock.wait(*_TIME.unpack(request), [epoll])
+                clock.wait(_TIME.unpack(request)[0], [epoll])
                 ours.send(_TIME.pack(clock.now_us))
         child.wait()
         for output in outputs:
