@@ -7,13 +7,14 @@ never on together. The fuzzer and the tests, on simulated nodes and virtual boar
 from textwrap import indent
 
 OUTPUT = 5
+LEFT_ON = "was still on"  # what an app prints if it finds its output on when it starts
 
 _APP = """\
 import asyncio, machine, sys, time
 import raftnow
 pump = machine.Pin(%d, machine.Pin.OUT)
 if pump.value():
-    print("was still on")
+    print("%s")
 pump.off()
 forever = asyncio.Event().wait
 
@@ -85,4 +86,4 @@ def line_of(statement: str, name: str) -> int:
 
 def source(name: str, ttl: float | None = None) -> str:
     """Return the app with the body `name`, whose lock has this `ttl` in seconds."""
-    return _APP % (OUTPUT, ttl, indent(BODIES[name], 4 * " "))
+    return _APP % (OUTPUT, LEFT_ON, ttl, indent(BODIES[name], 4 * " "))

@@ -377,7 +377,7 @@ class Runner:
         """End the app by force if that is due. Call this before the node can release a lock."""
         run = self.run
         if run.interrupted is not None:
-            self._end_interrupted()
+            self._end_interrupted(run.interrupted)
         lock = run.stuck_lock(self._replica.now_ms())
         if lock is not None:
             self._end_stuck(lock)
@@ -393,7 +393,7 @@ class Runner:
         if run is None:
             return False
         if run.interrupted is not None and now_ms - run.interrupted[2] >= WATCH_MS // 2:
-            self._end_interrupted()
+            self._end_interrupted(run.interrupted)
         if overdue_lock(run.cluster, now_ms) is None:
             return False
         lock = overdue_lock(run.cluster, now_ms - WATCH_MS)
@@ -445,8 +445,8 @@ class Runner:
         text = "%s %s and could not be stopped: it is disabled until the next boot"
         self._force_restart(_DISABLE, text, self.file, violation)
 
-    def _end_interrupted(self) -> None:
-        lock, violation, _ = self.run.interrupted
+    def _end_interrupted(self, interrupted: "tuple[Lock, str, int]") -> None:
+        lock, violation, _ = interrupted
         interrupt = self.run.interrupt
         frames = [] if interrupt is None else self._platform.traceback(interrupt)
         if violation == LOCK_OVERDUE:

@@ -80,7 +80,7 @@ def prepare(
     replay = "make sim SEED=%d PROFILE=%s NODES=%d SECONDS=%g%s" % values
     world = PROFILES[profile].new_world(seed, **options, replay=replay)
     world.transcript = transcript
-    return world, RandomFaults(world, seconds, only)
+    return world, PROFILES[profile].new_faults(world, seconds, only)
 
 
 def catch_violation(world: World, play: Callable[[], object]) -> Violation | None:

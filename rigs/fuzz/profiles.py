@@ -6,9 +6,10 @@ from dataclasses import dataclass
 from functools import partial
 from random import Random
 
+from raftnow.tools.sim.faults import RandomFaults
 from raftnow.tools.sim.timing import MHZ
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, app_runs, endurance
+from rigs.fuzz import api_runs, app_runs, endurance, output_runs
 
 
 @dataclass(frozen=True)
@@ -19,6 +20,7 @@ class Profile:
         share: How many runs of a block have this profile. A block has the sum of all shares.
         summary: What is special about it, for the documentation.
         new_world: A factory that takes the arguments of World.
+        new_faults: A factory that takes the world, the seconds and `only`, like RandomFaults.
         sizes: The cluster sizes, which consecutive seeds take in turn.
         has_small_limits: False for the default settings of the log, the store and the timers.
         mhz: The processor frequency of the nodes, or 0 if their work takes no time.
@@ -30,6 +32,7 @@ class Profile:
     share: int
     summary: str
     new_world: Callable[..., World] = World
+    new_faults: Callable[..., RandomFaults] = RandomFaults
     sizes: tuple[int, ...] = (3, 5, 7)
     has_small_limits: bool = True
     mhz: int = 0
@@ -39,7 +42,7 @@ class Profile:
 
 PROFILES = {
     "basic": Profile(28, "Only the faults. The nodes' work takes no time"),
-    "timed": Profile(52, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
+    "timed": Profile(48, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
     "endurance": Profile(
         27,
         "A short endurance phase follows",
@@ -66,6 +69,15 @@ PROFILES = {
         sizes=tuple(nodes for nodes, _ in app_runs.PLANS),
         last_phase=app_runs.last_phase,
         timers=app_runs.TIMERS,
+    ),
+    "outputs": Profile(
+        4,
+        "Careful and careless apps switch an output inside a lock",
+        new_world=output_runs.OutputWorld,
+        new_faults=output_runs.new_faults,
+        sizes=(3, 5, 3),
+        has_small_limits=False,  # the store must have space for the lock
+        last_phase=output_runs.last_phase,
     ),
 }
 

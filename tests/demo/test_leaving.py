@@ -2,9 +2,10 @@
 
 import pytest
 
+from raftnow.raft.message import LEARNER, REMOVED
 from raftnow.tools.demo.world import AppWorld, Unchecked
 from rigs import lock_apps
-from rigs.lock_apps import BODIES, OUTPUT
+from rigs.lock_apps import BODIES, LEFT_ON, OUTPUT
 from tests import app_endings
 from tests.demo.test_app_life_cycle import IDLE, boots, push, reports, texts
 from tests.demo.test_apps import runs
@@ -37,7 +38,7 @@ class Pumps(AppWorld):
 
     def await_next_holder(self) -> None:
         assert self.run_until_true(lambda: set(self.on()) - {self.first}, 8000), self.lines
-        assert not self.overlaps, self.lines
+        assert not self.overlaps and LEFT_ON not in self.lines, self.lines
 
     def report(self) -> str:
         """Return what the first holder tells a client, once it has had time to restart."""
@@ -76,6 +77,14 @@ def test_output_is_off_when_the_app_is_replaced(body):
     assert world.run_until_true(lambda: world.lines.count("idle") == 3, 8000), world.lines
     assert not world.on() and not world.overlaps
     assert [report.error for report in reports(world)] == 3 * [""]
+
+
+def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
+    world = Pumps(lock_apps.source("careful"))
+    assert world.change(REMOVED, world.first)
+    world.run(4000)
+    assert world.nodes[world.first].raft.configuration.find(world.first)[1] == LEARNER
+    assert len(world.on()) == 1 and not world.overlaps
 
 
 @pytest.mark.parametrize("body", ["careful", "short finally"])

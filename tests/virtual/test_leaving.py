@@ -5,7 +5,7 @@ from typer.testing import CliRunner
 
 from raftnow.tools.cli.main import app
 from rigs import lock_apps
-from rigs.lock_apps import OUTPUT
+from rigs.lock_apps import LEFT_ON, OUTPUT
 from rigs.virtual.cluster import VirtualCluster
 from tests import app_endings
 from tests.waiting import wait_until
@@ -99,14 +99,14 @@ def test_ctrl_c_runs_every_finally_wherever_it_arrives(statement):
 def test_ctrl_c_ends_a_body_that_stays_by_force():
     with Pumps(lock_apps.source("bare except", TTL_S)) as pumps:
         press_ctrl_c(pumps, until=LATE)
-        assert "was still on" not in pumps.console_after_restart()
+        assert LEFT_ON not in pumps.console_after_restart()
 
 
 def test_restart_by_radio_switches_the_output_off():
     with Pumps(with_work("await forever()")) as pumps:
         pumps.command("fault", "reboot", "1")
         console = pumps.console_after_restart()
-        assert LATE not in console and "was still on" not in console
+        assert LATE not in console and LEFT_ON not in console
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,15 @@ def test_output_is_off_before_the_chip_is_reset(statement):
     with Pumps(with_work(work)) as pumps:
         wait_until(lambda: pumps.boards.boots("node1") > 1)
         console = pumps.boards.wait_for("node1", "has crashed repeatedly")
-        assert LATE not in console and "was still on" not in console and not pumps.on()
+        assert LATE not in console and LEFT_ON not in console and not pumps.on()
+
+
+def test_holder_whose_node_hangs_is_ended_by_force():
+    work = "cluster._raft.tick = lambda *arguments: time.sleep(1000); await forever()"
+    source = lock_apps.source("careful").replace("await forever()", work)
+    with VirtualCluster("test-leaving", nodes=1, app=source) as running:
+        console = running.boards.wait_for("node1", LATE)
+        assert "watchdog" not in console
 
 
 @pytest.mark.parametrize("body", ["blocks", "blocks in a bare except"])
@@ -144,7 +152,7 @@ def test_task_that_ends_inside_a_lock_is_ended_by_force():
     source = lock_apps.source("enters in a helper task")
     with VirtualCluster("test-leaving", nodes=1, app=source) as running:
         console = running.boards.wait_for("node1", "has crashed repeatedly")
-        assert "a task that ended inside the lock" in console and "was still on" not in console
+        assert "a task that ended inside the lock" in console and LEFT_ON not in console
 
 
 @pytest.mark.parametrize("body", ["bare except", "busy when cancelled"])
@@ -154,4 +162,4 @@ def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         pumps.boards.wait_for(holder, LATE)
         assert holder not in pumps.on()
-        assert "was still on" not in pumps.boards.log(holder).read_text(errors="replace")
+        assert LEFT_ON not in pumps.boards.log(holder).read_text(errors="replace")
