@@ -63,8 +63,9 @@ setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=
 test: $(VENV)/test.installed images ## run the fast tests
 	@$(PYTEST) -m "not slow" $(ARGS)
 
+# The tests with a browser or a broker often wait, so a third worker keeps two cores busy.
 test-all: test lint $(VENV)/docs.installed ## also run the linters and the slow tests
-	@$(PYTEST) -m slow $(ARGS)
+	@$(PYTEST) -n 3 -m slow $(ARGS)
 
 lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/stubs.installed ## check format, style, layers and types
 	@$(BIN)/ruff format --check --quiet .

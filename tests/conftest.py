@@ -7,7 +7,6 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import needs
-from tests.demo_cluster import demos_in_simulated_time
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Shells start background jobs with SIGINT ignored. Child processes would inherit that, so tests
@@ -67,5 +66,7 @@ def isolated_user_config(tmp_path_factory):
 @pytest.fixture
 def simulated_time():
     """Run the test, and each Demo that it starts, in simulated time (rigs/clock.py)."""
+    from tests.demo_cluster import demos_in_simulated_time  # only these tests need the demo
+
     with demos_in_simulated_time():
         yield

@@ -4,6 +4,7 @@ import functools
 import importlib
 import importlib.util
 import shutil
+import sys
 
 import pytest
 
@@ -28,6 +29,10 @@ def _micropython() -> str | None:
     return None
 
 
+def _virtual_boards() -> str | None:
+    return _micropython() if sys.platform == "linux" else "needs Linux, for virtual boards"
+
+
 def _images() -> str | None:
     if all(map(images.is_cached, images.KINDS.values())):
         return None
@@ -47,6 +52,7 @@ def _browser() -> str | None:
 _CHECKS = {
     "qt": _qt,
     "micropython": _micropython,
+    "virtual boards": _virtual_boards,
     "images": _images,
     "browser": _browser,
     "broker": lambda: _program(

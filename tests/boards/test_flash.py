@@ -39,7 +39,7 @@ from tests import flash_bench
 from tests.flash_bench import Bench
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 ESP32 = images.KINDS["ESP32"]

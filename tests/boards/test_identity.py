@@ -7,7 +7,7 @@ from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.build import modules, start_files
 from rigs.virtual.boards import VirtualBoards
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 MACS = {"A": bytes.fromhex("543204aabb01"), "B": bytes.fromhex("543204aabb02")}
 

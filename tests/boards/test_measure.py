@@ -14,7 +14,7 @@ from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 ERASE_US = 20_000
 

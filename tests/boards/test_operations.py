@@ -319,7 +319,7 @@ def write_and_read(demo):
 
 
 @pytest.mark.slow
-@pytest.mark.needs("micropython")
+@pytest.mark.needs("virtual boards")
 def test_backup_destroy_restore(tmp_path):
     """A backup of one cluster is restored on another."""
     lives = []
@@ -384,7 +384,7 @@ def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.needs("micropython")
+@pytest.mark.needs("virtual boards")
 def test_cluster_recovers_from_the_loss_of_its_majority():
     """Three of five nodes fail, the other two recover the cluster, and the three rejoin."""
     with VirtualCluster("recovery", 5) as demo:

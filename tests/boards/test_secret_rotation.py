@@ -16,7 +16,7 @@ from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import WAIT_S, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
 class BackgroundWriter(Thread):

@@ -18,7 +18,7 @@ from rigs.clock import Thread, run_python, simulated_time
 from rigs.virtual.boards import PROMPT, VirtualBoards
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 UP = "node 1, up"
 

@@ -136,7 +136,7 @@ with Link.to(ClusterConfig.load(sys.argv[1])) as link:
 
 
 @pytest.mark.slow
-@pytest.mark.needs("micropython")
+@pytest.mark.needs("virtual boards")
 def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
     with VirtualCluster("faults", 3) as running, Link.to(running.cluster) as link:
         old = link.wait_leader(WAIT_S)

@@ -10,7 +10,7 @@ from rigs.virtual.cluster import VirtualCluster
 from tests.app_folder import FILES, PRINTS, write
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
 def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):

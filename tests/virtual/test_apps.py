@@ -15,7 +15,7 @@ from tests import app_endings
 from tests.documents import python_files
 from tests.waiting import WAIT_S, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 EXAMPLES = ROOT / "examples"
 KEPT = {"snapshot_entries": 4, "keep_entries": 1}

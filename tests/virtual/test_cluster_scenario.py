@@ -23,7 +23,7 @@ from rigs.virtual import nor
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import REAL_WAIT_S, WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 

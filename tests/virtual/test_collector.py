@@ -20,7 +20,7 @@ from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster, free_port
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 SECRET = b"a secret of the tests, 32 bytes."
 DISCOVERY_KEY = SecretRing(SECRET).discovery_key(0)

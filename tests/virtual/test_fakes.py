@@ -4,7 +4,7 @@ import pytest
 
 from rigs.virtual.boards import VirtualBoards
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 HEAP_RATIO = 3  # as in rigs/virtual/fakes/_chip.py
 RADIO = (

@@ -10,7 +10,7 @@ from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.mqtt import Mosquitto, MqttUser, until
 from tests.waiting import REAL_WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "broker")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "broker")]
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from rigs.virtual.cluster import VirtualCluster
 from tests import app_endings
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 TTL_S = 60  # so that no lock expires during a test
 LATE = "did not leave the lock 'pump' in time"

@@ -11,7 +11,7 @@ from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 OUTPUT = 5
 APP = """

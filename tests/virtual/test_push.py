@@ -19,7 +19,7 @@ from rigs.clock import call_later
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.waiting import WAIT_S, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 FIRST = """
 import asyncio

@@ -21,7 +21,7 @@ from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 FRAME = "f=memoryview(bytes(40))"
 LONG = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"

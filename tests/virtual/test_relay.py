@@ -7,7 +7,7 @@ from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 APP = """
 import asyncio

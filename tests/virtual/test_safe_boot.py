@@ -13,7 +13,7 @@ from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
 from rigs.virtual.cluster import free_port
 from tests.waiting import WAIT_S, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 FILL = """
 n = 0

@@ -11,7 +11,7 @@ from rigs.virtual.cluster import VirtualCluster
 from tests.broken import mutated_firmware
 from tests.waiting import WAIT_S
 
-pytestmark = pytest.mark.needs("micropython")
+pytestmark = pytest.mark.needs("virtual boards")
 
 WRITES = 40  # each to its own key, so that a lost one is noticed
 

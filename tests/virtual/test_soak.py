@@ -24,7 +24,7 @@ POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
 
 
 @pytest.mark.slow
-@pytest.mark.needs("micropython")
+@pytest.mark.needs("virtual boards")
 def test_short_soak_passes(monkeypatch):
     """Each kind of fault works, and the history is saved."""
     faults = sorted(set(FAULTS))
@@ -43,7 +43,7 @@ def test_short_soak_passes(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.needs("micropython")
+@pytest.mark.needs("virtual boards")
 def test_the_soak_finds_nodes_that_forget_their_log(tmp_path, monkeypatch):
     root = mutated_firmware("entries are not persisted", tmp_path)
     monkeypatch.setattr(soak, "schedule", lambda *_: [(0, "blackout"), (0, "heal")])

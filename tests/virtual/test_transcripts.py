@@ -20,7 +20,7 @@ import pytest
 from raftnow.tools.build import ROOT
 from rigs.virtual.boards import VirtualBoards
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 TRANSCRIPTS = sorted((ROOT / "tests" / "golden").glob("*.txt"))
 MAC = "100100c40a25"  # the MAC in most transcripts

@@ -19,7 +19,7 @@ from rigs.virtual.boards import VirtualBoardError, VirtualBoards
 from tests.virtual.test_fakes import HEAP_RATIO
 from tests.waiting import REAL_WAIT_S, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 RADIO = """
 import espnow, network, time

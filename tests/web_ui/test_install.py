@@ -15,7 +15,7 @@ from tests.waiting import REAL_WAIT_S, wait_until
 from tests.web_ui.browser import served
 from tests.web_ui.web_serial import OWN_USB, WebSerial
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
 ESP32 = images.KINDS["ESP32"]
 APP = """

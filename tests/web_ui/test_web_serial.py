@@ -9,7 +9,7 @@ from tests.flash_bench import Bench
 from tests.web_ui.browser import served
 from tests.web_ui.web_serial import CH340, CP2102, WebSerial
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("micropython", "images")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 
