@@ -113,10 +113,10 @@ def explore(
 @group.command()
 def spec(
     parts: Annotated[
-        list[str] | None, typer.Argument(help="Any of: quick thorough guards traces mutants.")
+        list[str] | None,
+        typer.Argument(help="Any of: quick thorough simulations controls guards traces mutants."),
     ] = None,
-    seed: Annotated[int, typer.Option(min=0, help="The first fuzz seed; 0: a new one.")] = 0,
-    limit: Annotated[int, typer.Option(min=1, help="Seconds for each large search.")] = 300,
+    seed: Annotated[int, typer.Option(min=0, help="The first seed; 0: a new one.")] = 0,
     save: Annotated[bool, typer.Option("--save", help="Keep the results for the docs.")] = False,
 ):
     """Model-check the TLA+ specification, and validate runs of the code against it.
@@ -127,7 +127,7 @@ def spec(
 
     if not set(parts or ()) <= set(campaign.PARTS):
         fail("choose from these parts: " + " ".join(campaign.PARTS))
-    report(campaign.run(parts or (), seed or int(time.time()), limit, save, progress))
+    report(campaign.run(parts or (), seed or int(time.time()), save, progress))
 
 
 @group.command()

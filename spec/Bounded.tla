@@ -6,7 +6,7 @@ EXTENDS Raftnow
 CONSTANTS MaxTerm,
           MaxIndex,    \* a leader appends commands and configurations up to this index
           MaxChanges,  \* of the voters, in one log
-          Omitted,     \* the names of actions that the search leaves out, to reach further
+          Omitted,     \* the steps that the search leaves out after the opening, to reach further
           Opening      \* every behaviour begins with these steps, each <<action, node>>
 
 VARIABLE opened  \* how many steps of Opening have been taken
@@ -56,17 +56,21 @@ Step(action, i) ==
       [] action = "BeginRead"   -> BeginRead(i) /\ read'.index < read'.required
       [] action = "ConfirmRead" -> ConfirmRead(i)
 
+OpeningStep == /\ opened < Len(Opening) /\ opened' = opened + 1
+               /\ Step(Opening[opened + 1][1], Opening[opened + 1][2])
+
+FreeSteps == (Actions \X Node) \ Omitted
+FreeStep(step) == opened = Len(Opening) /\ Step(step[1], step[2]) /\ UNCHANGED opened
+
 BoundedInit == Init /\ opened = 0
-BoundedNext ==
-    IF opened < Len(Opening)
-    THEN Step(Opening[opened + 1][1], Opening[opened + 1][2]) /\ opened' = opened + 1
-    ELSE \E action \in Actions \ Omitted, i \in Node : Step(action, i) /\ UNCHANGED opened
+BoundedNext == OpeningStep \/ \E step \in FreeSteps : FreeStep(step)
 
 \* States are equivalent if they differ only in requests and votes of elections that are over.
+\* Votes after term 1 are kept, because they decide who has a lease (Grantors).
 IsCandidate(i, term) == state[i].role = "candidate" /\ state[i].term = term
 IsRelevant(m) == \/ "RequestVote after the write" \in Disabled  \* an election can be repeated
                  \/ CASE m.type = "RequestVote" -> IsCandidate(m.src, m.term)
-                      [] m.type = "Vote"        -> IsCandidate(m.dst, m.term)
+                      [] m.type = "Vote"        -> IsCandidate(m.dst, m.term) \/ m.term > 1
                       [] OTHER                  -> TRUE
 View == <<state, durable, [i \in Node |-> {m \in outbox[i] : IsRelevant(m)}],
           {m \in network : IsRelevant(m)}, read, elected, committed, opened>>

@@ -1,121 +1,160 @@
 ------------------------------- MODULE Leases -------------------------------
 (***************************************************************************)
-(* One key lease, used as a lock.  Its owner renews it with linearizable   *)
-(* reads, and the leader appends an expiry when none has arrived for TTL.  *)
-(* Another node can acquire the lock as soon as an expiry is committed.    *)
+(* One lock: firmware/leases.py.  A contender puts its lease into the      *)
+(* store, and renews it with lease reads.  The lease is removed when the   *)
+(* contender releases it, or when the leader has received none of its      *)
+(* reads for TTL.  No lease is used twice, so a node that tries again is   *)
+(* another contender.                                                      *)
 (*                                                                         *)
-(* Raft is reduced to what Raftnow.tla checks: there is one log, a new     *)
-(* leader keeps the committed entries, and only the current leader can     *)
-(* confirm a read.  Time is in ticks of the leader's clock.  During one    *)
-(* lease, the owner's clock may fall behind by Drift ticks, and the owner  *)
-(* may be paused for Margin ticks.                                         *)
+(* Raft is reduced to what Raftnow.tla checks: a new leader has the        *)
+(* committed entries, and a leader that grants a read has no successor.    *)
+(*                                                                         *)
+(* Time is in ticks of the leader's clock.  During one lease, the holder's *)
+(* clock may fall behind by Drift ticks, and the holder may be paused for  *)
+(* Margin ticks.                                                           *)
 (***************************************************************************)
-EXTENDS Integers, Sequences
+EXTENDS Integers, Sequences, FiniteSets
 
-CONSTANTS TTL, Drift, Margin, MaxTerm, Disabled
+CONSTANTS Contender, Nobody, TTL, Drift, Margin, MaxTerm, Disabled
 
-VARIABLES term, log,     \* the key is set before the first entry of this log
+VARIABLES log,           \* of the newest leader
           sent, commit,  \* indexes
-          silence,       \* the leader's timer: ticks since a read of the owner arrived
-          orphan,        \* a deposed leader has an expiry that the current one lacks
-          read,          \* the owner's pending read
-          lease,         \* the owner's timer for its lease
-          inside         \* the owner is in the body of `async with cluster.lock(...)`
+          silence,       \* its timer: ticks since a read of the committed lease's owner arrived
+          deposed,       \* the logs with which earlier leaders can still be elected (Figure 8)
+          phase,         \* phase[c]: "waiting", "inside" the body of the lock, or "released"
+          read,          \* read[c]: its pending read
+          age            \* age[c]: ticks since the last read that found its lease began
 
-leader == <<term, log, sent, commit, silence, orphan>>
+leader     == <<log, sent, commit, silence, deposed>>
+contenders == <<phase, read, age>>
 
 Guard(name, condition) == name \in Disabled \/ condition
 Unless(name, guarded, unguarded) == IF name \in Disabled THEN unguarded ELSE guarded
 
-HasExpiry(from, to) == \E n \in from..to : log[n].op = "expire"
-Entry(t, op) == [term |-> t, op |-> op]
+\* `owner` is the value of the lock's key after the entry.  A compare-and-set that fails changes
+\* nothing, and is left out of the log.
+Entry(term, owner, isExpiry) == [term |-> term, owner |-> owner, isExpiry |-> isExpiry]
+Last(entries) == entries[Len(entries)]
+Term == Last(log).term
+Prefix(entries, n) == SubSeq(entries, 1, n)
+IsPrefix(a, b) == Len(a) <= Len(b) /\ a = Prefix(b, Len(a))
+HasAcquired(c, index) == \E n \in 1..index : log[n].owner = c
 
-\* A timer of the owner: the ticks that it has counted, and those that it has missed.
-Started == [age |-> 0, lag |-> 0]
-RunOut  == [age |-> TTL, lag |-> 0]
-Ticked(timer) == IF timer.age = TTL THEN {RunOut}
-                 ELSE {[timer EXCEPT !.age = @ + 1]}
-                      \cup IF timer.lag < Drift THEN {[timer EXCEPT !.lag = @ + 1]} ELSE {}
-
-\* The age of the lease at which the body is cancelled.
+\* The body is cancelled when the holder's clock shows CancelAt, which may be Drift ticks late.
 CancelAt == TTL - Unless("subtract the drift", Drift, 0) - Unless("subtract the margin", Margin, 0)
+RunOut   == CancelAt + Drift + Margin  \* the age at which the holder has certainly left
+NoRead   == [age |-> RunOut, term |-> 0, index |-> 0]
 
-NoRead == [stage |-> "none", timer |-> RunOut, term |-> 0, index |-> 0]
+Init == /\ log = <<Entry(1, Nobody, FALSE)>> /\ sent = 1 /\ commit = 1
+        /\ silence = 0 /\ deposed = {}
+        /\ phase = [c \in Contender |-> "waiting"]
+        /\ read = [c \in Contender |-> NoRead] /\ age = [c \in Contender |-> RunOut]
 
-Init == /\ term = 1 /\ log = <<Entry(1, "noop")>> /\ sent = 1 /\ commit = 1
-        /\ silence = 0 /\ orphan = FALSE /\ read = NoRead /\ lease = RunOut /\ inside = FALSE
-
-\* A body that is due to be cancelled has left before Margin more ticks have passed.
 Tick ==
-    /\ silence' = IF silence < TTL THEN silence + 1 ELSE TTL
-    /\ lease' \in Ticked(lease)
-    /\ inside => lease'.age < CancelAt + Margin /\ lease'.age < TTL
-    /\ \E timer \in Ticked(read.timer) : read' = [read EXCEPT !.timer = timer]
-    /\ UNCHANGED <<term, log, sent, commit, orphan, inside>>
+    /\ \A c \in Contender : phase[c] = "inside" => age[c] + 1 < RunOut
+    /\ silence' = IF silence < TTL /\ log[commit].owner # Nobody THEN silence + 1 ELSE silence
+    /\ age' = [c \in Contender |-> IF age[c] < RunOut THEN age[c] + 1 ELSE RunOut]
+    /\ read' = [c \in Contender |-> IF read[c].age + 1 < RunOut THEN [read[c] EXCEPT !.age = @ + 1]
+                                    ELSE NoRead]
+    /\ UNCHANGED <<log, sent, commit, deposed, phase>>
 
 -----------------------------------------------------------------------------
-(* The leader. *)
+(* The leader.  A proposal may reach it at any later time. *)
+
+Swap(old, new, isExpiry) ==
+    /\ Last(log).owner # new
+    /\ IF old = Nobody THEN Guard("acquire by compare-and-set", Last(log).owner = old)
+                       ELSE Guard("remove by compare-and-set", Last(log).owner = old)
+    /\ log' = Append(log, Entry(Term, new, isExpiry))
+    /\ UNCHANGED <<sent, commit, silence, deposed, contenders>>
+
+AppendAcquire(c) == ~HasAcquired(c, Len(log)) /\ Swap(Nobody, c, FALSE)
+AppendRelease(c) == phase[c] = "released" /\ Swap(c, Nobody, FALSE)
 
 AppendExpiry ==
-    /\ ~HasExpiry(1, Len(log))
-    /\ silence = TTL \/ (orphan /\ Unless("an expiry is never forwarded", FALSE, TRUE))
-    /\ log' = Append(log, Entry(term, "expire"))
-    /\ UNCHANGED <<term, sent, commit, silence, orphan, read, lease, inside>>
+    /\ log[commit].owner # Nobody
+    /\ \/ silence = TTL
+       \/ Unless("an expiry is never forwarded", FALSE, \E old \in deposed : Last(old).isExpiry)
+    /\ Swap(log[commit].owner, Nobody, TRUE)
 
-Replicate ==
-    /\ \/ sent < Len(log) /\ sent' = sent + 1 /\ UNCHANGED commit
-       \/ \E n \in commit+1..sent : log[n].term = term /\ commit' = n /\ UNCHANGED sent
-    /\ UNCHANGED <<term, log, silence, orphan, read, lease, inside>>
+Send == /\ sent < Len(log) /\ sent' = sent + 1
+        /\ UNCHANGED <<log, commit, silence, deposed, contenders>>
+
+Commit ==
+    /\ \E n \in commit+1..sent : log[n].term = Term /\ commit' = n
+    /\ silence' = IF log[commit'].owner = log[commit].owner THEN silence ELSE 0
+    /\ deposed' = {}  \* they lack an entry of this term
+    /\ UNCHANGED <<log, sent, contenders>>
 
 \* The new leader has not received the reads that went to the old one.
 ElectLeader ==
-    /\ term < MaxTerm /\ term' = term + 1
-    /\ \E kept \in commit..Len(log) :
-          /\ log' = Append(SubSeq(log, 1, kept), Entry(term + 1, "noop"))
+    /\ Term < MaxTerm
+    /\ \E from \in deposed \cup {log} : \E kept \in commit..Len(from) :
+          /\ log' = Append(Prefix(from, kept), Entry(Term + 1, from[kept].owner, FALSE))
           /\ sent' = kept
-          /\ orphan' = (orphan \/ HasExpiry(kept + 1, Len(log)))
+    /\ deposed' = {old \in deposed \cup {log} : ~IsPrefix(old, log')}
     /\ silence' = Unless("timers restart in each term", 0, TTL)
-    /\ UNCHANGED <<commit, read, lease, inside>>
-
-\* An expiry that a deposed leader still has may return with a later leader (Figure 8).
-ElectDeposedLeader ==
-    /\ orphan /\ term < MaxTerm /\ term' = term + 1 /\ log[commit].term = 1
-    /\ log' = SubSeq(log, 1, commit) \o <<Entry(1, "expire"), Entry(term + 1, "noop")>>
-    /\ sent' = commit + 1 /\ silence' = 0 /\ orphan' = FALSE
-    /\ UNCHANGED <<commit, read, lease, inside>>
-
-GrantRead ==
-    /\ read.stage = "sent"
-    /\ Guard("no read while an expiry is unsent", ~HasExpiry(sent + 1, Len(log)))
-    /\ read' = [read EXCEPT !.stage = "granted", !.term = term, !.index = sent]
-    /\ silence' = 0
-    /\ UNCHANGED <<term, log, sent, commit, orphan, lease, inside>>
+    /\ UNCHANGED <<commit, contenders>>
 
 -----------------------------------------------------------------------------
-(* The owner. *)
+(* The contenders. *)
 
-\* It gives up any pending read.
-BeginRenewal ==
-    /\ read' = [NoRead EXCEPT !.stage = "sent", !.timer = Started]
-    /\ UNCHANGED <<leader, lease, inside>>
+\* Contender c gives up any pending read, and the leader of `term` grants a new one from its leader
+\* lease.  The request takes no time: a delay, or a round trip for a leader without the lease, only
+\* makes the holder leave earlier.
+LeaseRead(c, term) ==
+    /\ phase[c] # "released" /\ HasAcquired(c, commit)
+    /\ Guard("no leader lease beside a later leader", term = Term)
+    /\ Guard("no read while an expiry is unsent", \A n \in sent+1..Len(log) : ~log[n].isExpiry)
+    /\ LET index == Cardinality({n \in 1..sent : log[n].term <= term})  \* the last that it sent
+       IN  read' = [read EXCEPT ![c] = [age |-> 0, term |-> term, index |-> index]]
+    /\ silence' = IF term = Term /\ log[commit].owner = c THEN 0 ELSE silence
+    /\ UNCHANGED <<log, sent, commit, deposed, phase, age>>
 
-FinishRenewal ==
-    /\ read.stage = "granted"
-    /\ \E applied \in read.index..commit :
-          /\ Guard("a renewal needs an entry of its term", log[applied].term >= read.term)
-          /\ ~HasExpiry(1, applied)
-    /\ lease' = Unless("a lease starts when the read begins", read.timer, Started)
-    /\ read' = NoRead
-    /\ UNCHANGED <<leader, inside>>
+\* It reads its own store, which may be behind the commit index.
+Renew(c) ==
+    /\ read[c] # NoRead
+    /\ \E applied \in read[c].index..commit :
+          /\ Guard("a renewal needs an entry of its term", log[applied].term >= read[c].term)
+          /\ Guard("a renewal finds its own lease", log[applied].owner = c)
+    /\ age' = [age EXCEPT ![c] = Unless("a lease starts when the read begins", read[c].age, 0)]
+    /\ read' = [read EXCEPT ![c] = NoRead]
+    /\ UNCHANGED <<leader, phase>>
 
-Enter == /\ Guard("a read confirms the lock", lease.age < CancelAt)
-         /\ inside' = TRUE /\ UNCHANGED <<leader, read, lease>>
+Enter(c) ==
+    /\ phase[c] = "waiting" /\ HasAcquired(c, commit)
+    /\ Guard("a read confirms the lock", age[c] < CancelAt + Drift)
+    /\ phase' = [phase EXCEPT ![c] = "inside"]
+    /\ UNCHANGED <<leader, read, age>>
 
-Leave == inside' = FALSE /\ UNCHANGED <<leader, read, lease>>
+\* It leaves the body, or stops waiting.
+Release(c) ==
+    /\ HasAcquired(c, commit)
+    /\ phase' = [phase EXCEPT ![c] = "released"]
+    /\ read' = [read EXCEPT ![c] = NoRead] /\ age' = [age EXCEPT ![c] = RunOut]
+    /\ UNCHANGED leader
 
-Next == \/ Tick \/ AppendExpiry \/ Replicate \/ ElectLeader \/ ElectDeposedLeader \/ GrantRead
-        \/ BeginRenewal \/ FinishRenewal \/ Enter \/ Leave
+Next == \/ Tick \/ AppendExpiry \/ Send \/ Commit \/ ElectLeader
+        \/ \E c \in Contender : \/ AppendAcquire(c) \/ AppendRelease(c)
+                                \/ \E term \in 1..Term : LeaseRead(c, term)
+                                \/ Renew(c) \/ Enter(c) \/ Release(c)
 
-\* The key outlives the body, so no other node can hold the lock at the same time.
-MutualExclusion == inside => ~HasExpiry(1, commit)
+-----------------------------------------------------------------------------
+
+Holders == {c \in Contender : phase[c] = "inside"}
+
+MutualExclusion == \A a, b \in Holders : a = b
+
+\* This implies MutualExclusion, also with contenders beyond those of the search.
+LeaseOutlivesBody == \A c \in Holders : log[commit].owner = c
+
+\* States are equivalent if they differ only in committed entries that no pending read can see.
+View ==
+    LET readers == {c \in Contender : read[c] # NoRead}
+        visible == {commit} \cup {read[c].index : c \in readers}
+        first == CHOOSE n \in visible : \A m \in visible : n <= m
+        Rest(entries) == SubSeq(entries, first, Len(entries))
+    IN  <<Rest(log), sent - first, commit - first, silence, {Rest(old) : old \in deposed},
+          {c \in Contender : HasAcquired(c, commit)},
+          phase, [c \in readers |-> [read[c] EXCEPT !.index = @ - first]], age>>
 =============================================================================

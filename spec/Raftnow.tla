@@ -1,8 +1,9 @@
 ------------------------------ MODULE Raftnow ------------------------------
 (***************************************************************************)
-(* The safety core of docs/design/protocol.md: elections, broadcast replication,  *)
-(* overheard commit, CatchUp, single-voter changes, ReadIndex, and power   *)
-(* cuts with torn writes.  docs/design/specification.md says what is left out.    *)
+(* The safety core of docs/design/protocol.md: elections, broadcast        *)
+(* replication, overheard commit, CatchUp, single-voter changes, ReadIndex *)
+(* and lease reads, and power cuts with torn writes.                       *)
+(* docs/design/specification.md says what is left out.                     *)
 (*                                                                         *)
 (* There is no clock.  Whatever only makes a node wait is omitted, so more *)
 (* can happen here than in the code.  A node is one identity, that is      *)
@@ -160,7 +161,7 @@ Campaign(i) ==
 
 UpdateTerm(i, term) ==
     /\ term > state[i].term
-    /\ \E j \in Node : term <= durable[j].term \/ \E m \in Sent("RequestVote") : m.term = term
+    /\ term <= Highest({durable[j].term : j \in Node} \cup {m.term : m \in Sent("RequestVote")})
     /\ Become(i, [state[i] EXCEPT !.term = term, !.vote = Nobody, !.role = "follower",
                                   !.matched = Unless("a new term resets the match", 0, @)])
 
@@ -260,7 +261,8 @@ OverheardCommit(i, n) ==
         /\ Guard("overheard commit within the match", n <= s.matched)
         /\ Guard("overheard configuration within the match", ConfigIndex(s.log) <= s.matched)
         /\ Guard("overheard commit of the current term", TermAt(s.log, n) = s.term)
-        /\ IsQuorum(Replicas(i, n), s.log)
+        /\ Unless("overheard commit counts only voters", IsQuorum(Replicas(i, n), s.log),
+                  2 * Cardinality(Replicas(i, n)) > Cardinality(Voters(s.log)))
         /\ Commit(i, n)
 
 LearnCommit(i, n) ==
@@ -282,11 +284,13 @@ SentIndex(i) ==
     IN  Highest({LastIndex(Len(s.log), LAMBDA n : s.log[n].term < s.term)}
                 \cup {Len(m.log) : m \in {m \in Sent("AppendEntries") : m.term = s.term}})
 
+ReadIndex(i) == Max(state[i].commit, Unless("read index is the sent index", SentIndex(i), 0))
+CommittedIndex == Highest({Len(c.log) : c \in committed})
+
 BeginRead(i) ==
     /\ state[i].role = "leader" /\ read = NoRead
     /\ read' = [leader |-> i, term |-> state[i].term, acks |-> {i},
-                index |-> Max(state[i].commit, Unless("read index is the sent index", SentIndex(i), 0)),
-                required |-> Highest({Len(c.log) : c \in committed})]  \* history
+                index |-> ReadIndex(i), required |-> CommittedIndex]  \* history
     /\ UNCHANGED <<state, durable, outbox, network, elected, committed>>
 
 \* Node j answers an AppendEntries that was sent after the read began.
@@ -303,6 +307,20 @@ IsReadReleased ==
     /\ LET s == state[read.leader]
        IN  /\ s.role = "leader" /\ s.term = read.term
            /\ Guard("a quorum confirms a read", IsQuorum(read.acks, s.log))
+
+Successors(i) == {e \in elected : e[1] > state[i].term}
+
+\* The nodes whose lease grants leader i may be counting.  LeaderLease.tla shows that none of them
+\* has voted in the election of the next leader.  The code counts fewer: only recent grants, and
+\* none from before a change of the configuration.
+Grantors(i) ==
+    LET next == {e \in Successors(i) : \A other \in Successors(i) : e[1] <= other[1]}
+        IsVoter(j, e) == j = e[2] \/ \E m \in Sent("Vote") : m.src = j /\ m.term = e[1]
+    IN  {j \in Node : \A e \in next : ~IsVoter(j, e)}
+
+\* Leader i may release ReadIndex(i) at once (thesis 6.4.1).
+HasLease(i) == /\ state[i].role = "leader"
+               /\ Guard("a quorum grants the lease", IsQuorum(Grantors(i), state[i].log))
 
 -----------------------------------------------------------------------------
 (* Bounded.tla and Traced.tla each combine the actions into a next-state relation. *)
@@ -337,4 +355,10 @@ StateMachineSafety ==
 
 \* A read sees every entry that any node had committed when it began.
 LinearizableReads == IsReadReleased => read.index >= read.required
+
+\* A lease read is a single step that changes nothing, so it is checked in every state.
+LinearizableLeaseReads == \A i \in Node : HasLease(i) => ReadIndex(i) >= CommittedIndex
+
+\* Leases.tla needs more: a successor restarts all TTLs, even before it has committed anything.
+LeaseSafety == \A i \in Node : HasLease(i) => Successors(i) = {}
 =============================================================================

@@ -1,5 +1,6 @@
 """What can be checked about the TLA+ specification without Java. `make spec` does the rest."""
 
+import json
 import re
 
 import pytest
@@ -17,16 +18,49 @@ def test_every_guard_has_a_search_that_switches_it_off():
     assert sorted([*searches.NECESSARY, *searches.NOT_SHOWN]) == sorted(searches.guards())
 
 
-def test_published_results_are_for_the_current_bounds():
-    current = searches.QUICK | searches.THOROUGH | searches.NECESSARY | searches.NOT_SHOWN
-    published = {row[0]: row[1] for row in campaign.search_rows("quick", "thorough", "guards")}
-    assert published == {name: str(bounds) for name, bounds in current.items()}
+def test_published_results_are_for_the_current_bounds_and_controls():
+    saved = json.loads(campaign.RESULTS.read_text())
+
+    def published(part):
+        return {name: (row["bounds"], row["without"]) for name, row in saved[part].items()}
+
+    controls = {}
+    for part, group in campaign.SEARCHES.items():
+        assert published(part) == {name: (str(each.bounds), "") for name, each in group.items()}
+        controls |= {name: (str(each.bounds), each.control) for name, each in group.items()}
+    assert published("controls") == controls
+    guards = searches.NECESSARY | searches.NOT_SHOWN
+    assert published("guards") == {guard: (str(bounds), guard) for guard, bounds in guards.items()}
 
 
-def test_table_of_rules_names_exactly_the_actions_of_the_specification():
+def _is_taken(action, bounds):
+    return isinstance(bounds, searches.RaftBounds) and action not in bounds.omitted.split()
+
+
+def test_make_spec_proposes_a_client_write():
+    quick = [each.bounds for each in searches.QUICK.values()]
+    assert any(_is_taken("Propose", bounds) and bounds.index > 1 for bounds in quick)
+
+
+def test_make_spec_changes_the_voters_beside_overheard_commit_and_catch_up():
+    actions = ("ChangeVoters", "OverheardCommit", "AcceptCatchUp")
+    quick = [each.bounds for each in searches.QUICK.values()]
+    assert any(all(_is_taken(a, bounds) for a in actions) and bounds.changes for bounds in quick)
+
+
+def test_search_that_leaves_states_unvisited_is_an_error(monkeypatch):
+    output = "9 states generated, 5 distinct states found, 2 states left on queue.\nFinished in 1s"
+    monkeypatch.setattr(tlc, "run", lambda *_: output)
+    with pytest.raises(RuntimeError, match="2 states left"):
+        searches.search(searches.RaftBounds(), set(), seed=1)
+
+
+def test_table_of_rules_names_every_action_and_only_what_is_specified():
     rules = tables.SPECIFICATION.with_name("protocol.md").read_text()
-    named = re.findall(r"\| `test_\w+` \| `(\w+)` \|$", rules, re.M)
-    assert set(named) == _actions("Bounded")
+    named = set(re.findall(r"\| `test_\w+` \| `(\w+)` \|$", rules, re.M))
+    modules = "".join(path.read_text() for path in tlc.FOLDER.glob("*.tla"))
+    defined = set(re.findall(r"^(\w+)(?:\(.*\))? +==", modules, re.M))
+    assert _actions("Bounded") <= named <= defined
 
 
 @pytest.mark.slow

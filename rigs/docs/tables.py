@@ -91,10 +91,11 @@ def first_boards_tables():
 
 def specification_parts():
     """Return {name: Markdown} for the generated parts of docs/design/specification.md."""
-    heads = ("bounds", "distinct states", "CPU seconds", "result")
+    heads = ("bounds", "states", "CPU seconds", "result")
     return {
-        "searches": table(("search", *heads), spec.search_rows("quick", "thorough")),
-        "guards": table(("without the guard", *heads), spec.search_rows("guards")),
+        "searches": table(("search", *heads, "control"), spec.search_rows("quick", "thorough")),
+        "simulations": table(("simulation", *heads, "control"), spec.search_rows("simulations")),
+        "guards": table(("without the guard", *heads), spec.guard_rows()),
         "traces": spec.traces_text(),
     }
 

@@ -10,7 +10,13 @@ from rigs.mutants.killers import Killer
 from rigs.spec import searches, tlc, validation
 
 RESULTS = tlc.FOLDER / "results.json"
-PARTS = ("quick", "thorough", "guards", "traces", "mutants")
+SEARCHES = {
+    "quick": searches.QUICK,
+    "thorough": searches.THOROUGH,
+    "simulations": searches.SIMULATIONS,
+}
+PARTS = (*SEARCHES, "controls", "guards", "traces", "mutants")
+_GUARD_SEED = 1  # a simulation that must find a violation must not depend on luck
 _FRESH_RUNS = 3
 _MUTANT_SEED = "1"
 # With both mutants, the core allows two leaders in one term. Validation must detect that.
@@ -29,13 +35,12 @@ SCENARIOS = [
 Progress = Callable[[str], object]
 
 
-def run(parts: Sequence[str], seed: int, limit_s: int, save: bool, progress: Progress) -> dict:
+def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict:
     """Run some of PARTS or, if there are none, the quick searches and a few traces.
 
     Args:
         parts: What to run.
-        seed: The seed of the first fuzz run.
-        limit_s: The time limit of each search that is not expected to end early.
+        seed: The seed of the simulations, and of the first fuzz run.
         save: Whether to update spec/results.json, from which the docs are generated.
         progress: Called with a line of text for each result.
 
@@ -46,24 +51,27 @@ def run(parts: Sequence[str], seed: int, limit_s: int, save: bool, progress: Pro
     began_s = time.perf_counter()
     results, failed = {}, []
 
-    def search(group: dict, is_guard: bool, must_violate: bool, limit_s: int) -> dict:
-        rows = {}
-        for name, bounds in group.items():
-            rows[name] = row = searches.search(bounds, {name} if is_guard else set(), limit_s)
-            counterexample = row.pop("counterexample")
-            progress("%s%s: %s" % ("without " * is_guard, name, _verdict(row)))
-            if bool(counterexample) != must_violate:
-                failed.append(name)
-                progress(counterexample or "a violation was expected")
-        return rows
+    def search(
+        part: str, name: str, bounds: searches.Bounds, guard: str = "", must_violate: bool = False
+    ) -> None:
+        row = searches.search(bounds, {guard} - {""}, _GUARD_SEED if guard else seed)
+        counterexample = row.pop("counterexample")
+        results.setdefault(part, {})[name] = row | {"without": guard}
+        label = "%s: %s" % (part, name) + (", without " + guard) * (guard not in ("", name))
+        progress("%s: %s" % (label, _verdict(row)))
+        if bool(counterexample) != must_violate:
+            failed.append(label)
+            progress(counterexample or "a violation was expected")
 
-    if "quick" in parts or not parts:
-        results["quick"] = search(searches.QUICK, False, False, 0)
-    if "thorough" in parts:
-        results["thorough"] = search(searches.THOROUGH, False, False, limit_s)
+    for part, group in SEARCHES.items():
+        for name, (bounds, control) in group.items():
+            if part in (parts or ["quick"]):
+                search(part, name, bounds)
+            if "controls" in parts:
+                search("controls", name, bounds, control, must_violate=True)
     if "guards" in parts:
-        results["guards"] = search(searches.NECESSARY, True, True, 0)
-        results["guards"] |= search(searches.NOT_SHOWN, True, False, limit_s)
+        for guard, bounds in (searches.NECESSARY | searches.NOT_SHOWN).items():
+            search("guards", guard, bounds, guard, must_violate=guard in searches.NECESSARY)
     if "traces" in parts or not parts:
         names = [each.path.stem for each in scenarios.load_all()] if parts else SCENARIOS
         results["traces"] = _traces(names, seed, failed)
@@ -73,9 +81,9 @@ def run(parts: Sequence[str], seed: int, limit_s: int, save: bool, progress: Pro
         RESULTS.write_text(json.dumps(json.loads(RESULTS.read_text()) | results, indent=1) + "\n")
     report = {"ok": not failed, "failed": failed, "seconds": round(time.perf_counter() - began_s)}
     report["states"] = sum(
-        row["states"] for part in PARTS[:3] for row in results.get(part, {}).values()
+        row["states"] for part in PARTS[:-2] for row in results.get(part, {}).values()
     )
-    return report | {part: results[part] for part in PARTS[3:] if part in results}
+    return report | {part: results[part] for part in PARTS[-2:] if part in results}
 
 
 def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
@@ -112,17 +120,31 @@ def _mutants(progress: Progress) -> dict:
 def _verdict(row: dict) -> str:
     if row["violated"]:
         return "`%s` is violated" % row["violated"]
-    return "no violation" + ("" if row["complete"] else " before the time limit: **incomplete**")
+    if row["seed"] is None:
+        return "no violation"
+    return "no violation in a **simulation** (seed %d)" % row["seed"]
+
+
+def _cells(row: dict) -> tuple:
+    return row["bounds"], format(row["states"], ","), row["cpu_s"], _verdict(row)
 
 
 def search_rows(*parts: str) -> list[tuple]:
-    """Return (name, bounds, states, CPU seconds, result) for the saved searches of `parts`."""
+    """Return (name, bounds, states, CPU seconds, result, control) for the saved `parts`."""
     saved = json.loads(RESULTS.read_text())
+    controls = {
+        name: 'without "%s", %s' % (row["without"], _verdict(row))
+        for name, row in saved["controls"].items()
+    }
     return [
-        (name, row["bounds"], format(row["states"], ","), row["cpu_s"], _verdict(row))
-        for part in parts
-        for name, row in saved[part].items()
+        (name, *_cells(row), controls[name]) for part in parts for name, row in saved[part].items()
     ]
+
+
+def guard_rows() -> list[tuple]:
+    """Return (guard, bounds, states, CPU seconds, result) for each saved search without a guard."""
+    saved = json.loads(RESULTS.read_text())
+    return [(guard, *_cells(row)) for guard, row in saved["guards"].items()]
 
 
 def traces_text() -> str:

@@ -3,10 +3,15 @@
 import re
 import resource
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from rigs.spec import tlc
 
-_INVARIANTS = "ElectionSafety LogMatching LeaderCompleteness StateMachineSafety LinearizableReads"
+_INVARIANTS = (
+    "ElectionSafety LogMatching LeaderCompleteness StateMachineSafety"
+    " LinearizableReads LinearizableLeaseReads LeaseSafety"
+)
+_STEPS = 150  # of each simulated behaviour
 
 
 @dataclass(frozen=True)
@@ -14,7 +19,10 @@ class RaftBounds:
     """The constants of spec/Bounded.tla.
 
     `voters` is the size of the initial configuration (0: all nodes). `opening` is a list of steps:
-    "GrantVote 2 3" means that node 2 takes that action, and then node 3.
+    "GrantVote 2 3" means that node 2 takes that action, and then node 3. After the opening, no
+    node takes an `omitted` action, and the actions in `only`, another such list, are left to the
+    nodes that it names. With `behaviours`, TLC simulates that many random behaviours
+    (spec/Sampled.tla) instead of visiting every state.
     """
 
     nodes: int = 3
@@ -25,25 +33,27 @@ class RaftBounds:
     slow_writes: bool = False
     omitted: str = ""
     opening: str = ""
-
-    def steps(self) -> list[tuple[str, tlc.Raw]]:
-        """Return the opening as (action, node)."""
-        parts = [part.split() for part in self.opening.split(",") if part.strip()]
-        return [(action, tlc.Raw("n" + node)) for action, *nodes in parts for node in nodes]
+    only: str = ""
+    behaviours: int = 0
 
     def __str__(self) -> str:
         parts = ["%d nodes" % self.nodes + (" (%d voting)" % self.voters if self.voters else "")]
-        parts += ["term ≤ %d" % self.terms, "proposals up to index %d" % self.index]
+        parts += ["term ≤ %d" % self.terms]
+        parts += ["proposals up to index %d" % self.index if self.index > 1 else "no proposals"]
         parts += ["changes ≤ %d" % self.changes] * bool(self.changes)
         parts += ["torn writes"] * self.slow_writes
         parts += ["no " + "/".join(self.omitted.split())] * bool(self.omitted)
-        parts += ["%d opening steps" % len(self.steps())] * bool(self.opening)
+        parts += ["%s only by node %s" % (step[0], step[1][1:]) for step in _steps(self.only)]
+        parts += ["%d opening steps" % len(_steps(self.opening))] * bool(self.opening)
+        parts += ["%d behaviours of %d steps" % (self.behaviours, _STEPS)] * bool(self.behaviours)
         return ", ".join(parts)
 
-    def run(self, disabled: set[str], limit_s: int) -> str:
+    def run(self, disabled: set[str], seed: int) -> str:
         """Return TLC's output for a search without the guards `disabled`."""
         nodes = [tlc.Raw("n%d" % n) for n in range(1, self.nodes + 1)]
         voters = set(nodes[: self.voters or self.nodes])
+        opening, only = _steps(self.opening), _steps(self.only)
+        limited = self.omitted.split() + [action for action, _ in only]
         constants = {
             "Node": set(nodes),
             "InitialVoters": voters,
@@ -52,36 +62,85 @@ class RaftBounds:
             "MaxTerm": self.terms,
             "MaxIndex": self.index,
             "MaxChanges": self.changes,
-            "Omitted": set(self.omitted.split()),
-            "Opening": self.steps(),
+            "Omitted": {(action, node) for action in limited for node in nodes} - set(only),
+            "Opening": opening,
         }
-        alike = voters - {node for _, node in self.steps()}
         definitions = "CONSTANTS %s\n" % ", ".join(nodes)
+        config = "INVARIANTS %s %s" % (_INVARIANTS, _model_values([*nodes, "Nobody"]))
+        if self.behaviours:
+            config += " INIT SampledInit NEXT SampledNext"
+            options = "-simulate num=%d -depth %d -seed %d" % (self.behaviours, _STEPS, seed)
+            return tlc.run("Sampled", constants, config, definitions, options.split())
+        alike = voters - {node for _, node in opening + only}
         definitions += "Symmetry == Permutations(%s)" % tlc.literal(alike)
-        config = "INIT BoundedInit NEXT BoundedNext VIEW View INVARIANTS " + _INVARIANTS
+        config += " INIT BoundedInit NEXT BoundedNext VIEW View"
         config += " SYMMETRY Symmetry" * (len(alike) > 1)
-        config += " CONSTANTS " + " ".join("%s = %s" % (n, n) for n in [*nodes, "Nobody"])
-        return tlc.run("Bounded", constants, config, definitions, limit_s)
+        return tlc.run("Bounded", constants, config, definitions)
 
 
 @dataclass(frozen=True)
-class LeaseBounds:
-    """The constants of spec/Leases.tla. Times are in ticks."""
+class LeaderLeaseBounds:
+    """The constants of spec/LeaderLease.tla. Times are in ticks."""
 
-    ttl: int = 4
+    grant: int = 2
     drift: int = 1
-    margin: int = 1
-    terms: int = 3
+    terms: int = 4
 
     def __str__(self) -> str:
-        return "TTL %(ttl)d, drift %(drift)d, margin %(margin)d, term ≤ %(terms)d" % vars(self)
+        return "1 voter, grant %(grant)d, drift %(drift)d, term ≤ %(terms)d" % vars(self)
 
-    def run(self, disabled: set[str], limit_s: int) -> str:
+    def run(self, disabled: set[str], seed: int) -> str:
         """Return TLC's output for a search without the guards `disabled`."""
+        constants = {"Grant": self.grant, "Drift": self.drift, "Disabled": disabled}
+        constants |= {"Term": 2, "MaxTerm": self.terms}  # a TimeoutNow of term 1 is stale
+        return tlc.run("LeaderLease", constants, "INIT Init NEXT Next INVARIANT GrantIsKept")
+
+
+@dataclass(frozen=True)
+class LockBounds:
+    """The constants of spec/Leases.tla. Times are in ticks."""
+
+    contenders: int = 2
+    ttl: int = 3
+    drift: int = 1
+    margin: int = 1
+    terms: int = 1
+
+    def __str__(self) -> str:
+        text = "%(contenders)d contenders, TTL %(ttl)d, drift %(drift)d, margin %(margin)d"
+        return (text + ", term ≤ %(terms)d") % vars(self)
+
+    def run(self, disabled: set[str], seed: int) -> str:
+        """Return TLC's output for a search without the guards `disabled`."""
+        contenders = [tlc.Raw("c%d" % n) for n in range(1, self.contenders + 1)]
         constants = {"TTL": self.ttl, "Drift": self.drift, "Margin": self.margin}
-        constants |= {"MaxTerm": self.terms, "Disabled": disabled}
-        config = "INIT Init NEXT Next INVARIANT MutualExclusion"
-        return tlc.run("Leases", constants, config, limit_s=limit_s)
+        constants |= {"Contender": set(contenders), "MaxTerm": self.terms, "Disabled": disabled}
+        definitions = "CONSTANTS %s\n" % ", ".join(contenders)
+        definitions += "Symmetry == Permutations(%s)" % tlc.literal(set(contenders))
+        config = "INIT Init NEXT Next VIEW View SYMMETRY Symmetry INVARIANTS MutualExclusion "
+        # The stronger invariant would end a counterexample before the second holder enters.
+        config += "LeaseOutlivesBody " * (not disabled) + _model_values([*contenders, "Nobody"])
+        return tlc.run("Leases", constants, config, definitions)
+
+
+Bounds = RaftBounds | LeaderLeaseBounds | LockBounds
+
+
+class Search(NamedTuple):
+    """A search that must find no violation, but must find one without the guard `control`."""
+
+    bounds: Bounds
+    control: str
+
+
+def _steps(text: str) -> list[tuple[str, tlc.Raw]]:
+    """Return a list of steps, such as "Campaign 1, UpdateTerm 2 3", as (action, node)."""
+    parts = [part.split() for part in text.split(",") if part.strip()]
+    return [(action, tlc.Raw("n" + node)) for action, *nodes in parts for node in nodes]
+
+
+def _model_values(names: list[str]) -> str:
+    return "CONSTANTS " + " ".join("%s = %s" % (name, name) for name in names)
 
 
 def _elect(leader: int, voters: str) -> str:
@@ -99,28 +158,74 @@ _FIGURE_8 = _DIVERGED + "UpdateTerm 1," + _elect(1, "2") + "AcceptEntries 2,"
 _UNWRITTEN = "Campaign 1, Persist 1, UpdateTerm 2, GrantVote 2, Persist 2, BecomeLeader 1,"
 _SLOW_ELECTION = "UpdateTerm 3, Campaign 3, Persist 3, UpdateTerm {0}, GrantVote {0}, Persist {0}"
 _RARE = "StepDown Restart"
-# A membership change is in progress when the elections begin.
-_CHANGES = RaftBounds(
+# Node 1 has won term 1 and committed its first entry, while node 2 is still a candidate.
+_RIVAL = RaftBounds(
+    4,
+    3,
+    terms=1,
     index=3,
     changes=2,
-    omitted=_RARE + " Propose AcceptCatchUp OverheardCommit LearnCommit",
+    omitted=_RARE + " Propose LearnCommit",
+    opening="Campaign 1 2, UpdateTerm 3 4, GrantVote 3 4, BecomeLeader 1,"
+    "AcceptEntries 3, LeaderCommit 1",
+)
+# A membership change is in progress when the elections begin.
+_CHANGING = RaftBounds(
+    index=2,
+    changes=1,
+    omitted=_RARE + " Propose LearnCommit",
     opening=_COMMITTED + "ChangeVoters 1",
 )
 
-# With all guards, each of these must end without a violation.
 QUICK = {
-    "elections": RaftBounds(omitted="Restart"),
-    "torn writes": RaftBounds(terms=1, slow_writes=True, omitted="StepDown"),
-    "key leases": LeaseBounds(ttl=6, terms=4),
+    "elections": Search(RaftBounds(omitted="Restart"), "a quorum grants the lease"),
+    "torn writes": Search(
+        RaftBounds(terms=1, slow_writes=True, omitted="StepDown"), "Vote after the write"
+    ),
+    "client writes": Search(
+        RaftBounds(index=2, omitted=_RARE, opening=_elect(1, "2"), only="Campaign 2"),
+        "leader's commit within the match",
+    ),
+    "changes beside a candidate": Search(
+        replace(_RIVAL, only="OverheardCommit 4"), "a candidate's log is fixed"
+    ),
+    "a change and an election": Search(
+        replace(_CHANGING, only="Campaign 2"), "one voter per change"
+    ),
+    "leader lease": Search(LeaderLeaseBounds(), "a grant withholds the vote"),
+    "lock": Search(LockBounds(terms=3), "no leader lease beside a later leader"),
 }
 THOROUGH = {
-    "replication": RaftBounds(index=2, omitted="StepDown"),
-    "Figure 8": RaftBounds(terms=4, omitted=_RARE, opening=_FIGURE_8),
-    "changes in one term": RaftBounds(
-        4, 3, terms=1, index=3, changes=2, omitted=_RARE + " Propose"
+    "Figure 8": Search(
+        RaftBounds(terms=4, omitted=_RARE, opening=_FIGURE_8, only="Campaign 3"),
+        "overheard commit of the current term",
     ),
-    "changes in two terms": _CHANGES,
-    "changes in three terms": replace(_CHANGES, terms=3),
+    "changes beside a candidate, all overhear": Search(_RIVAL, "a candidate's log is fixed"),
+    "two changes and an election": Search(
+        replace(_CHANGING, index=3, changes=2, only="Campaign 2, OverheardCommit 3"),
+        "one change at a time",
+    ),
+    "two changes and any elections": Search(
+        replace(
+            _CHANGING,
+            index=3,
+            changes=2,
+            omitted=_CHANGING.omitted + " AcceptCatchUp OverheardCommit",
+        ),
+        "one change at a time",
+    ),
+    "lock, three contenders": Search(LockBounds(3, terms=2), "remove by compare-and-set"),
+}
+# Every action at once. No complete search of these bounds would end.
+SIMULATIONS = {
+    "five nodes": Search(
+        RaftBounds(5, 3, terms=6, index=8, changes=3, behaviours=500),
+        "overheard commit counts only voters",
+    ),
+    "power cuts": Search(
+        RaftBounds(terms=6, index=6, changes=2, slow_writes=True, behaviours=500),
+        "Ack after the write",
+    ),
 }
 
 # Without one guard, TLC must find a violation within these bounds.
@@ -161,6 +266,11 @@ NECESSARY = {
     "overheard commit of the current term": RaftBounds(
         terms=4, opening=_FIGURE_8 + "OverheardCommit 2"
     ),
+    "overheard commit counts only voters": RaftBounds(
+        4,
+        3,
+        opening=_elect(1, "2") + "UpdateTerm 3 4, AcceptEntries 4, OverheardCommit 4, Campaign 2",
+    ),
     "acks of the current term": RaftBounds(terms=3, opening=_DIVERGED + "LeaderCommit 3"),
     "leader's commit within the match": RaftBounds(opening=_DIVERGED),
     "a new term resets the match": RaftBounds(
@@ -171,9 +281,7 @@ NECESSARY = {
         + "AcceptEntries 3 4",
     ),
     "truncation lowers the match": RaftBounds(terms=3, opening=_FIGURE_8),
-    "a candidate's log is fixed": RaftBounds(
-        4, 3, terms=1, index=3, changes=2, omitted=_RARE + " Propose OverheardCommit LearnCommit"
-    ),
+    "a candidate's log is fixed": replace(_RIVAL, omitted=_RIVAL.omitted + " OverheardCommit"),
     "CatchUp from a newer log": RaftBounds(terms=3, opening=_DIVERGED + "AcceptEntries 2"),
     "CatchUp keeps committed entries": RaftBounds(terms=3, opening=_FIGURE_8),
     "one voter per change": RaftBounds(index=2, changes=1, opening=_COMMITTED + "ChangeVoters 1"),
@@ -192,26 +300,36 @@ NECESSARY = {
     "read index is the sent index": RaftBounds(terms=1),
     "a quorum confirms a read": RaftBounds(opening=_COMMITTED + _elect(2, "3")),
     "only later acks confirm a read": RaftBounds(opening=_COMMITTED + _elect(2, "3")),
-    "subtract the drift": LeaseBounds(),
-    "subtract the margin": LeaseBounds(),
-    "an expiry is never forwarded": LeaseBounds(),
-    "timers restart in each term": LeaseBounds(),
-    "no read while an expiry is unsent": LeaseBounds(),
-    "a renewal needs an entry of its term": LeaseBounds(),
-    "a lease starts when the read begins": LeaseBounds(),
-    "a read confirms the lock": LeaseBounds(),
+    "a quorum grants the lease": RaftBounds(opening=_COMMITTED + _elect(2, "3")),
+    "a leader lease starts with the heartbeat": LeaderLeaseBounds(),
+    "a leader lease allows for drift": LeaderLeaseBounds(),
+    "a grant withholds the vote": LeaderLeaseBounds(terms=3),
+    "no grant to a stale leader": LeaderLeaseBounds(),
+    "restart vote delay": LeaderLeaseBounds(),
+    "a transfer revokes the lease": LeaderLeaseBounds(),
+    "a stale TimeoutNow is ignored": LeaderLeaseBounds(),
+    "acquire by compare-and-set": LockBounds(),
+    "remove by compare-and-set": LockBounds(3),
+    "subtract the drift": LockBounds(),
+    "subtract the margin": LockBounds(),
+    "an expiry is never forwarded": LockBounds(terms=2),
+    "timers restart in each term": LockBounds(terms=2),
+    "no leader lease beside a later leader": LockBounds(terms=2),
+    "no read while an expiry is unsent": LockBounds(),
+    "a renewal needs an entry of its term": LockBounds(terms=3),
+    "a renewal finds its own lease": LockBounds(),
+    "a lease starts when the read begins": LockBounds(),
+    "a read confirms the lock": LockBounds(),
 }
 
 # No violation is known without one of these guards. That is no reason to remove it from the code.
 NOT_SHOWN = {
     "own vote is durable": RaftBounds(
-        2, 1, index=2, changes=1, slow_writes=True, omitted="StepDown"
+        2, 1, terms=4, index=4, changes=2, slow_writes=True, behaviours=200
     ),
     "CatchUp of the current term": RaftBounds(terms=3, omitted=_RARE, opening=_DIVERGED),
     "overheard commit within the match": RaftBounds(terms=3, omitted="StepDown", opening=_FIGURE_8),
-    "overheard configuration within the match": RaftBounds(
-        terms=2, index=2, changes=1, omitted="StepDown Propose", opening=_COMMITTED
-    ),
+    "overheard configuration within the match": replace(_CHANGING, only="Campaign 2"),
 }
 
 
@@ -221,28 +339,33 @@ def guards() -> set[str]:
     return set(re.findall(r'(?:Guard|Unless)\("([^"]+)"', text))
 
 
-def search(bounds: RaftBounds | LeaseBounds, disabled: set[str], limit_s: int) -> dict:
-    """Search `bounds` breadth-first, for at most `limit_s` seconds.
+def search(bounds: Bounds, disabled: set[str], seed: int) -> dict:
+    """Search `bounds` without the guards `disabled`. Only a simulation depends on `seed`.
 
     Returns:
         A JSON-serializable report. `violated` is an invariant or None, and `counterexample` is
-        then TLC's description of it. `complete` is True if every state was visited.
+        then TLC's description of it. `seed` is None unless the search was a simulation, in which
+        `states` counts a state each time that it is reached.
 
     Raises:
-        RuntimeError: TLC failed, for example on a syntax error.
+        RuntimeError: TLC failed, for example on a syntax error, or did not finish.
     """
     began_s = _children_cpu_s()
-    output = bounds.run(disabled, limit_s)
+    output = bounds.run(disabled, seed)
     violated = re.search(r"Invariant (\w+) is violated", output)
-    sizes = re.findall(r"(\d+) distinct states found, (\d+) states left on queue", output)
-    if not sizes or "Error" in output and not violated:
+    is_simulation = isinstance(bounds, RaftBounds) and bounds.behaviours > 0
+    if is_simulation:
+        sizes = re.findall(r"(?:^Progress:|number of states generated:) (\d+)", output, re.M)
+    else:
+        sizes = re.findall(r"^\d+ states generated, (\d+) distinct states found", output, re.M)
+    is_finished = "Finished in" in output and (is_simulation or " 0 states left" in output)
+    if not sizes or not violated and ("Error" in output or not is_finished):
         raise RuntimeError("TLC failed:\n" + output[-3000:])
-    states, left = map(int, sizes[-1])
     return {
         "bounds": str(bounds),
-        "states": states,
+        "seed": seed if is_simulation else None,
+        "states": int(sizes[-1]),
         "cpu_s": round(_children_cpu_s() - began_s),
-        "complete": not violated and not left,
         "violated": violated and violated[1],
         "counterexample": violated and output[violated.start() :],
     }

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import tempfile
 import urllib.request
+from collections.abc import Sequence
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
@@ -58,7 +59,9 @@ def literal(value: object) -> str:
     return '"%s"' % value if type(value) is str else str(value)
 
 
-def run(module: str, constants: dict, config: str, definitions: str = "", limit_s: int = 0) -> str:
+def run(
+    module: str, constants: dict, config: str, definitions: str = "", options: Sequence[str] = ()
+) -> str:
     """Run TLC with one worker, and return its output.
 
     Args:
@@ -66,7 +69,7 @@ def run(module: str, constants: dict, config: str, definitions: str = "", limit_
         constants: The values of its constants.
         config: The rest of TLC's configuration file.
         definitions: Further TLA+ text that `constants` and `config` refer to.
-        limit_s: Stop the search after this many seconds. 0: never.
+        options: Further command line arguments of TLC.
 
     Raises:
         UserError: Java or TLC is missing.
@@ -84,7 +87,7 @@ def run(module: str, constants: dict, config: str, definitions: str = "", limit_
         command = ["java", "-Xmx4g", "-Xss64m", "-XX:+UseParallelGC", "-XX:ParallelGCThreads=1"]
         # With its own home, TLC finds no consent to send usage statistics.
         command += ["-Duser.home=" + name, "-Djava.io.tmpdir=" + name]
-        command += ["-Dtlc2.TLC.stopAfter=%d" % limit_s, "-cp", str(jar()), "tlc2.TLC"]
+        command += ["-cp", str(jar()), "tlc2.TLC", *options]
         command += ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0", "Model"]
         done = subprocess.run(command, cwd=folder, capture_output=True, text=True)
     return done.stdout + done.stderr
