@@ -26,6 +26,8 @@ pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(items):
     """Keep each file in one process to share its fixtures."""
+    # The longest files start first, so that no worker is left running alone at the end.
+    items.sort(key=lambda item: item.path.parent.name != "web_ui")
     for item in items:
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
